@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::interface::Gossip;
 use crate::context::Context;
+use crate::message::Change;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
 use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};
@@ -105,8 +106,10 @@ impl Capabilities {
     pub const LIVE_MOVES: Self = Self(137_438_953_472);
     /// Freezes partitions for a save.
     pub const SNAPSHOTS: Self = Self(274_877_906_944);
+    /// Applies [patches](crate::Patch) of strings, and its application searches by place in a rank index.
+    pub const PATCHES: Self = Self(549_755_813_888);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::SNAPSHOTS.with_earlier();
+    pub const OURS: Self = Self::PATCHES.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -137,6 +140,9 @@ impl Message {
         }
         if let Message::Term(..) | Message::Detour(..) = self {
             return theirs.has(Capabilities::TERMS).then_some(Cow::Borrowed(self));
+        }
+        if !theirs.has(Capabilities::PATCHES) && self.changes().iter().any(Change::is_patch) {
+            return None;
         }
         if !theirs.has(Capabilities::CAUSAL_ORDER)
             && let Some(message) = self.without_needs()

@@ -14,10 +14,12 @@ mod interface;
 mod jobs;
 mod live_holders;
 mod moves;
+mod patches;
 mod previous_owners;
 mod read_budget;
 mod receive;
 mod replicate;
+mod retractions;
 mod sole_writes;
 mod streams;
 mod transaction;
@@ -93,6 +95,11 @@ pub struct Core {
     view: Option<Arc<View>>,
     /// Whether the view has this node as the only member, and as the owner of every partition.
     is_only_node: bool,
+    /// See [`Core::set_moves_keys`].
+    moves_keys: bool,
+    /// See [`Core::send_patches`].
+    sends_patches: bool,
+    deferred_patches: BTreeMap<PartitionId, std::collections::VecDeque<patches::DeferredPatch>>,
     partitions: Partitions,
     /// The records of the partitions that are in memory.
     table: RefCell<Table>,
@@ -210,6 +217,9 @@ impl Core {
             settings,
             view: None,
             is_only_node: false,
+            moves_keys: false,
+            sends_patches: false,
+            deferred_patches: BTreeMap::new(),
             table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
             output: Output::default(),
             partitions: Partitions::new(partitions),

@@ -139,6 +139,7 @@ pub use message::{
 #[doc(hidden)]
 pub use model::namespace::Namespace;
 #[doc(hidden)]
+pub use model::patch::Patch;
 pub use model::place::{CellId, CellKind, Counts, Place};
 #[doc(hidden)]
 pub use model::position::Position;
@@ -154,7 +155,8 @@ pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 #[doc(hidden)]
 pub use partition::{
     Applied, Cargo, CargoCell, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition,
-    Frozen, Keys, Locate, MergeNote, Noted, Replay, Start, VisitCell, VisitValues, WriteNote, introduce_anew,
+    Frozen, Keys, Locate, MergeNote, Noted, Replay, Retraction, Start, VisitCell, VisitValues, WriteNote,
+    introduce_anew,
 };
 #[doc(hidden)]
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};

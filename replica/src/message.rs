@@ -44,6 +44,13 @@ pub struct Change {
 }
 
 impl Change {
+    /// Returns whether its entry is a [`Patch`](crate::Patch).
+    pub(crate) fn is_patch(&self) -> bool {
+        self.entry.as_ref().is_some_and(|entry| crdt::rules::Label::Patch.is_on(&self.dot, entry))
+    }
+}
+
+impl Change {
     /// Returns whether the change is well-formed: a counter run begins at a dot of its author, and a value or TTL cell
     /// has no name.
     pub(crate) fn is_well_formed(&self) -> bool {

@@ -38,5 +38,6 @@
 
 pub(crate) mod feed;
 pub(crate) mod namespace;
+pub(crate) mod patch;
 pub(crate) mod place;
 pub(crate) mod position;

@@ -30,6 +30,7 @@ mod increment;
 pub(crate) mod inspect;
 mod keys;
 mod lag;
+mod large_value;
 mod log;
 mod lost;
 mod map;
@@ -42,14 +43,18 @@ mod open;
 mod page_size;
 mod pending;
 mod plain;
+mod plain_removal;
 pub(crate) mod procedure;
 mod rank_index;
 mod reach;
 pub(crate) mod reduced;
 mod release;
 mod removal;
+mod removed;
 pub(crate) mod replay;
 mod retire;
+mod retraction;
+mod scrub_slices;
 mod stability;
 mod state;
 mod stream;
@@ -84,6 +89,7 @@ pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
 pub use reach::Locate;
 pub use replay::Replay;
+pub use retraction::Retraction;
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
 pub(crate) use waiting::Piece;
@@ -97,6 +103,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{ClockNote, LastEvent};
+use crate::model::feed::RETRACTIONS;
 use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
 use crate::partition::feed::Feeds;
@@ -105,6 +112,7 @@ use crate::partition::log::DotLog;
 use crate::partition::lost::LostDots;
 use crate::partition::meta::LiveMeta;
 use crate::partition::release::Survey;
+use crate::partition::removed::Removed;
 use crate::partition::replay::load_actors;
 use crate::partition::stability::Stability;
 use crate::partition::state::{Caches, CatchUp, Cleanup, Damage};
@@ -144,6 +152,7 @@ pub(crate) struct Partition {
     /// The stored per-partition record: the version vector, removed dots that it lacks, and key counts.
     meta: LiveMeta,
     announced: Announced,
+    removed: Removed,
     waiting: Waiting,
     held: HeldDeltas,
     /// The search for needs that no member can meet.
@@ -161,6 +170,8 @@ pub(crate) struct Partition {
     pub(crate) damage: Damage,
     /// The latest term of any value that was stored since the start.
     pub(crate) latest_term: u64,
+    /// Whether it has loaded or stored retractions since the shell last asked.
+    pub(crate) has_new_retractions: bool,
     /// The state of garbage collection.
     pub(crate) cleanup: Cleanup,
     /// An always empty context, for code that must return a reference to one.
@@ -236,6 +247,8 @@ impl Partition {
             log: DotLog::default(),
             damage: Damage::default(),
             latest_term: 0,
+            removed: Removed::default(),
+            has_new_retractions: txn.get(&record::key_record(id, RETRACTIONS))?.is_some(),
             empty_context: Context::new(),
         };
         partition.load_waiting(&txn)?;
@@ -279,6 +292,7 @@ impl Partition {
     pub(crate) fn replace_with(&mut self, mut copy: Self) {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
+        copy.set_recording(self.removed.is_recording, self.removed.cut_off_at.is_some());
         copy.feeds = self.feeds.take();
         copy.peers = std::mem::take(&mut self.peers);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;
@@ -320,6 +334,8 @@ impl Partition {
         self.me = me;
         self.announced = Announced::default();
         self.meta.reset_dot_counter();
+        self.removed.forget_after(0);
+        self.note_copies();
     }
 
     pub(crate) fn set_view(&mut self, view: PartitionView) {
@@ -461,6 +477,7 @@ impl Partition {
     /// Deletes the log's entries of events that have left the clock again.
     fn forget_undone_events(&mut self) {
         self.log.retain_buffered(|dot| self.meta.clock.contains(&dot));
+        self.removed.forget_after(self.minted());
     }
 
     /// Returns whether this node has everything that a replica has reported since the last view change.

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! record = kind:1 key_len:4 value_len:4 key value checksum:4           numbers little-endian
-//! kind   = 1 put, 2 remove, 3 remove all keys with this prefix, 5 put with events, 6 remove with events
-//! value  = events_len:4 events value                                   for the kinds 5 and 6
+//! kind   = 1 put, 2 remove, 3 remove all keys with this prefix, 5 put with events, 6 remove with events, 7 splice with events
+//! value  = events_len:4 events value                                   for the kinds 5 to 7
 //! event  = 1 node:16 incarnation:4 counter:4 place_len:4 place         a dot; without a place if no replica needs it
 //!        | 2 count:1 keys:8 ..                                         the partition's keys: all, and by namespace
 //! ```
@@ -11,6 +11,8 @@
 //!
 //! A change is one record: the new bytes of a cell or key, with its dot and the partition's counts. A partition's clock
 //! and its log of dots reach the store at checkpoints, and [`Replay`](crate::Replay) rebuilds them in between.
+
+pub(crate) mod splice;
 
 use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
 use crate::model::feed;
@@ -22,6 +24,7 @@ const REMOVE: u8 = 2;
 const REMOVE_PREFIX: u8 = 3;
 const PUT_WITH_EVENTS: u8 = 5;
 const REMOVE_WITH_EVENTS: u8 = 6;
+const SPLICE: u8 = 7;
 const DOT: u8 = 1;
 const COUNTS: u8 = 2;
 
@@ -42,13 +45,15 @@ pub struct Change<'a> {
     pub is_prefix: bool,
     /// The events of the key's partition that precede it.
     pub(crate) events: &'a [u8],
+    /// Whether `value` has only [splices](crate::Core::log_splices) of the record.
+    pub(crate) is_splice: bool,
 }
 
 impl<'a> Change<'a> {
     /// Puts a record, or with `None` removes it.
     #[must_use]
     pub const fn edit(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
-        Self { key, value, is_prefix: false, events: &[] }
+        Self { key, value, is_prefix: false, events: &[], is_splice: false }
     }
 
     /// Removes all records with a prefix.
@@ -61,11 +66,11 @@ impl<'a> Change<'a> {
     #[inline]
     pub fn write(&self, log: &mut Vec<u8>) {
         let value = self.value.unwrap_or_default();
-        if self.events.is_empty() {
+        if self.events.is_empty() && !self.is_splice {
             let removal = if self.is_prefix { REMOVE_PREFIX } else { REMOVE };
             return Record { kind: self.value.map_or(removal, |_| PUT), key: self.key, value }.write(log);
         }
-        let kind = self.value.map_or(REMOVE_WITH_EVENTS, |_| PUT_WITH_EVENTS);
+        let kind = self.value.map_or(REMOVE_WITH_EVENTS, |_| if self.is_splice { SPLICE } else { PUT_WITH_EVENTS });
         write_header(log, kind, self.key, 4 + self.events.len() + value.len());
         log.extend_from_slice(&(self.events.len() as u32).to_le_bytes());
         log.extend_from_slice(self.events);
@@ -117,12 +122,13 @@ impl<'a> Record<'a> {
     #[must_use]
     pub fn change(&self) -> Option<Change<'a>> {
         let (events, value) = match self.kind {
-            PUT_WITH_EVENTS | REMOVE_WITH_EVENTS => take_counted(self.value)?,
+            PUT_WITH_EVENTS | REMOVE_WITH_EVENTS | SPLICE => take_counted(self.value)?,
             _ => (&[][..], self.value),
         };
         match (self.kind, value) {
             (PUT | PUT_WITH_EVENTS, _) => Some(Change { events, ..Change::edit(self.key, Some(value)) }),
             (REMOVE | REMOVE_WITH_EVENTS, []) => Some(Change { events, ..Change::edit(self.key, None) }),
+            (SPLICE, _) => Some(Change { events, is_splice: true, ..Change::edit(self.key, Some(value)) }),
             (REMOVE_PREFIX, []) => Some(Change::remove_prefix(self.key)),
             _ => None,
         }

@@ -1,5 +1,7 @@
 //! The `dotted` binary: parses the command line, then runs a node or a tool.
 
+mod allocator;
+
 use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
@@ -21,9 +23,8 @@ use server::tools::{
     ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions, TokenOptions,
 };
 
-// Commands make many small, short-lived allocations, which suits this allocator. It overrides the system's `malloc`. As
-// a global allocator it would get an alignment with every call, which costs 50% more.
-use mimalloc as _;
+#[global_allocator]
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMIT"), ")");
 
@@ -117,17 +118,9 @@ enum Task {
     Token(TokenOptions),
 }
 
-/// mimalloc's option `purge_delay`, and its default: the time for which free memory is kept.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-const PURGE_DELAY_MS: std::ffi::c_long = 1_000;
-
-fn set_allocator_frugal(is_frugal: bool) {
-    // SAFETY: This stores one aligned integer, and any delay is valid at any time.
-    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, if is_frugal { 0 } else { PURGE_DELAY_MS }) }
-}
-
 fn main() -> ExitCode {
-    server::os::memory::SET_ALLOCATOR_FRUGAL.get_or_init(|| set_allocator_frugal);
+    server::os::memory::SET_ALLOCATOR_FRUGAL.get_or_init(|| allocator::set_frugal);
+    server::os::memory::ON_WORKER_START.get_or_init(|| allocator::keep_freed_blocks);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |why| {
         if !server::storage::engine::bears_panic() {
@@ -244,10 +237,4 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
     node.wait_for_end(signals);
     tracing::info!("shutdown complete: all acknowledged writes are on disk");
     Ok(())
-}
-
-#[test]
-fn purge_delay_option_has_the_expected_number_and_default() {
-    // SAFETY: This reads one integer.
-    assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, PURGE_DELAY_MS);
 }

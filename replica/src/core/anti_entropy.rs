@@ -23,11 +23,14 @@ const LOGS_PER_TICK: usize = 8;
 impl Core {
     /// Runs one anti-entropy round for a partition.
     pub(super) fn sync_partition(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        self.resume_patches(step, partition);
         let Some(view) = self.view.clone().filter(|_| !self.jobs.is_busy(partition)) else { return };
         self.query_previous_owners(step, &view, partition);
+        self.store_retractions(step, partition);
         self.sample_zone_lag(&view, partition, Some(step.now.mono_ms));
         let Some(local) = self.partitions.get_mut(partition) else { return };
         local.age(step.now.mono_ms);
+        local.prune_removed(|node| view.alive.contains(node));
         let replicas = view.replicas(partition);
         if !replicas.contains(self.me.node) && !local.holds_anything() {
             return self.finish_drop(step, &view, partition);

@@ -91,7 +91,7 @@ enum Awaited {
 }
 
 /// A request being coordinated: its origin, partition, quorum and options.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct Task {
     origin: Origin,
     partition: PartitionId,
@@ -100,6 +100,8 @@ struct Task {
     has_session: bool,
     /// Whether it is acknowledged by the votes of a term.
     is_in_term: bool,
+    /// Whether a read fetches the state of its key however large that is.
+    compares_states: bool,
     /// Whether the answer may reveal dots and contexts, or only values.
     exposure: Exposure,
     /// For a forwarded request: the forwarding node, and whether it has read its own copy or counts the acks.
@@ -109,7 +111,7 @@ struct Task {
 }
 
 /// The work that an owner does itself for a request that it forwards.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum ForwarderRole {
     /// It has read its own copy, with this digest.
     HasRead(u64),
@@ -214,6 +216,7 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session,
+            compares_states: false,
             is_in_term: term_quorum.is_some(),
             exposure,
             forwarder,

@@ -31,6 +31,13 @@ impl Core {
         self.storage_usage
     }
 
+    /// Returns the number of records that it has read or edited. Only a build with debug assertions counts them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn visited_records(&self) -> u64 {
+        self.table.borrow().visited_records.get()
+    }
+
     pub(super) fn recompute_usage(&mut self) {
         self.storage_usage = Usage::default();
         self.partitions.iter().for_each(|partition| self.storage_usage.adjust((0, 0), partition.size()));

@@ -1,6 +1,7 @@
 //! The replica's side of a request: applies deltas and returns the state of keys.
 
 use crate::core::durability::{Deferred, WaitFor};
+use crate::core::patches::DeferredPatch;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Delivery, Message, Ticket};
@@ -47,7 +48,7 @@ impl Core {
     }
 
     /// Applies or holds a delta, and acknowledges it once it is applied.
-    fn accept_delta(
+    pub(super) fn accept_delta(
         &mut self,
         step: &mut Step<'_>,
         partition: PartitionId,
@@ -55,6 +56,13 @@ impl Core {
         needs: Option<Residual>,
         changes: Vec<Change>,
     ) {
+        if changes.iter().any(Change::is_patch) && !self.can_patch(step, partition, needs.as_ref(), &changes) {
+            return self.defer_patch(
+                step,
+                partition,
+                DeferredPatch { from, ack, needs, changes, arrived_ms: step.now.mono_ms },
+            );
+        }
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
         let local = self.partitions.get(partition);
         if local.is_some_and(|local| changes.iter().any(|change| local.cluster.roster.has_fenced(&change.dot.actor))) {

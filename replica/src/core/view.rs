@@ -49,6 +49,7 @@ impl Core {
         self.is_only_node = view.is_alone() && !self.partitions.iter().any(has_others);
         let before = self.view.replace(Arc::clone(&view));
         self.update_bundle_routes();
+        self.update_recording();
         let liveness_changed = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.update_previous_owners(step, before.as_deref(), &view);
         self.repairs_in_flight.retain_nodes(|node| view.alive.contains(node));
@@ -86,6 +87,7 @@ impl Core {
                     self.waiting.mark_ready(partition);
                 }
             }
+            self.store_retractions(step, partition);
             // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();
             let may_miss_writes = silent >= usize::from(replicas.majority()) || before.is_none();

@@ -5,7 +5,10 @@
 //! the write. The note with the hidden key's own name is the *floor*: the last dots of the entries that have been removed.
 
 /// The start of a hidden key. No [namespace](crate::Namespace::stored) stores a key under such a name.
-const MARKER: &[u8] = b"\xff\x00dotns\xfe\xff";
+pub(crate) const MARKER: &[u8] = b"\xff\x00dotns\xfe\xff";
+
+/// The hidden key with a partition's [retractions](crate::Retraction). It is no feed, and its size counts towards no limit: a removal must make room.
+pub(crate) const RETRACTIONS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0removed";
 
 pub(crate) fn key_of(prefix: &[u8]) -> Vec<u8> {
     [MARKER, prefix].concat()

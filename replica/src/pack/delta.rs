@@ -3,7 +3,7 @@
 //! ```text
 //! delta   = needs context, first dot, changes to the end             their dots are consecutive
 //! change  = tag:1 [key bytes] [kind:1 name bytes] [seen] [entry]
-//! tag     = bits 0-1: partition, key, cell; bit 2: seen is one dot; bit 3: seen is a context; bit 4: there is an entry
+//! tag     = bits 0-1: partition, key, cell; bit 2: seen is one dot; bit 3: seen is a context; bit 4: there is an entry; bit 5: it is a patch
 //! ```
 //! Actors are numbers in the table of the [bundle](super::bundle). Each change is packed on its own, with counters
 //! relative to that of its dot.
@@ -25,6 +25,8 @@ const PLACE: u8 = 3;
 const SEEN_DOT: u8 = 4;
 const SEEN_CONTEXT: u8 = 8;
 const ENTRY: u8 = 16;
+/// Makes a release without patches refuse one.
+const PATCH: u8 = 32;
 
 /// A larger buffer is not kept for the next delta.
 const KEPT_BYTES: usize = 64 * 1024;
@@ -63,6 +65,8 @@ pub(crate) struct DeltaPacker {
     pub(crate) dots: Option<(Dot, u64)>,
     /// The runs of increments among the changes, for [`Written::own`](crate::Written::own).
     pub(crate) counter_runs: Vec<Seen>,
+    /// Whether its recipients apply patches.
+    pub(crate) takes_patches: bool,
 }
 
 impl DeltaPacker {
@@ -123,7 +127,8 @@ impl DeltaPacker {
         let Change { place, dot, entry, seen } = change;
         let only_dot = (seen.len() == 1).then(|| seen.dots().next()).flatten();
         let seen_tag = only_dot.map_or(if seen.is_empty() { 0 } else { SEEN_CONTEXT }, |_| SEEN_DOT);
-        self.add(seen_tag | entry.as_ref().map_or(0, |_| ENTRY), (place.borrowed(), *dot), |packer| {
+        let entry_tag = entry.as_ref().map_or(0, |_| if change.is_patch() { ENTRY | PATCH } else { ENTRY });
+        self.add(seen_tag | entry_tag, (place.borrowed(), *dot), |packer| {
             only_dot.iter().for_each(|dot| packer.dot(dot));
             if seen_tag == SEEN_CONTEXT {
                 packer.context(seen);
@@ -190,6 +195,15 @@ impl<'b> DeltaReader<'b> {
         (self.next.counter <= MAX_RUN_EVENTS).then_some(unpacker)
     }
 
+    /// Returns the key of the next change, if that may be plain.
+    #[inline]
+    pub(crate) fn next_plain_key(&self) -> Option<&'b [u8]> {
+        let mut unpacker = self.unpacker()?;
+        unpacker.byte().ok().filter(|tag| tag & !(SEEN_DOT | ENTRY) == CELL)?;
+        let key = unpacker.slice().ok()?;
+        (unpacker.byte().ok()? != CellKind::Deadline.code()).then_some(key)
+    }
+
     /// Passes the next change to `apply` if it is plain, and steps past it if that returns `true`. Returns whether it has.
     #[inline]
     pub(crate) fn apply_plain(
@@ -235,7 +249,7 @@ impl<'b> DeltaReader<'b> {
                 }
                 _ => return Err(damaged("invalid place tag")),
             };
-            let seen = match tag & !(PLACE | ENTRY) {
+            let seen = match tag & !(PLACE | ENTRY | PATCH) {
                 0 => Context::new(),
                 SEEN_DOT => Context::from_iter([unpacker.dot()?]),
                 SEEN_CONTEXT => unpacker.context()?,

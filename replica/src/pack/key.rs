@@ -9,6 +9,7 @@
 //! ```
 
 use crate::error::StoreError;
+use crate::id::Dot;
 use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{self, CellId};
 use crate::pack::{ActorTable, Packer, Unpacker, damaged};
@@ -18,6 +19,10 @@ use crate::record::{CellState, KeyRecord, Meta, VERSION};
 const HAS_RESIDUAL: u8 = 1;
 pub(super) const HAS_CELLS: u8 = 1 << 1;
 pub(super) const HAS_TTL: u8 = 1 << 2;
+/// The head of a cell without a residual and with one live dot.
+pub(super) const ONE_DOT: u8 = 1 << 1;
+/// The bits of an entry's tag that are zero for a value.
+const CONTENT_BITS: u8 = 3;
 
 fn begin(actors: &mut ActorTable, value_bytes: usize) -> Packer<'_> {
     let mut bytes = Vec::with_capacity(48 + value_bytes);
@@ -94,6 +99,44 @@ pub(crate) fn unpack_into(key: &mut KeyRecord, bytes: &[u8], actors: &ActorTable
     }
     unpacker.cell_into(&mut key.value)?;
     unpacker.end()
+}
+
+/// The place of a value in the record of its key.
+pub(crate) struct ValueSpan {
+    pub(crate) dot: Dot,
+    /// The offset of its length.
+    len_at: usize,
+    pub(crate) bytes: std::ops::Range<usize>,
+}
+
+impl ValueSpan {
+    /// Returns the part of the record before the value, for a value of another length.
+    pub(crate) fn head(&self, record: &[u8], len: usize) -> Vec<u8> {
+        let mut head = Vec::with_capacity(self.len_at + 8);
+        head.extend_from_slice(&record[..self.len_at]);
+        let mut no_actors = ActorTable::default();
+        let mut packer = Packer::new(&mut no_actors, head);
+        packer.number(len as u64);
+        packer.into_bytes()
+    }
+}
+
+/// Finds the value of a key that has exactly one, and neither a residual nor another type.
+pub(crate) fn only_value(record: &[u8], actors: &ActorTable) -> Option<ValueSpan> {
+    let mut unpacker = open(record, actors).ok()?;
+    if unpacker.byte().ok().filter(|head| head & HAS_RESIDUAL == 0)? & HAS_CELLS != 0 {
+        unpacker.byte().ok().filter(|kinds| *kinds == 0)?;
+        let _cell_count = unpacker.number().ok()?;
+        let _digest: [u8; 8] = unpacker.array().ok()?;
+    }
+    unpacker.byte().ok().filter(|head| *head == ONE_DOT)?;
+    let dot = unpacker.dot().ok()?;
+    unpacker.timestamp().ok()?;
+    unpacker.byte().ok().filter(|tag| tag & CONTENT_BITS == 0)?;
+    let len_at = record.len() - unpacker.remaining.len();
+    let len = unpacker.slice().ok()?.len();
+    let end = record.len() - unpacker.remaining.len();
+    Some(ValueSpan { dot, len_at, bytes: end - len..end })
 }
 
 pub(crate) fn pack_cell(cell: &CellState, actors: &mut ActorTable) -> Vec<u8> {

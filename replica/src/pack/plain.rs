@@ -7,12 +7,10 @@ use crdt::{Content, Hlc, Tally};
 
 use crate::id::{Dot, Entry, Seen};
 use crate::model::place::CellKind;
-use crate::pack::key::{HAS_CELLS, HAS_TTL};
+use crate::pack::key::{HAS_CELLS, HAS_TTL, ONE_DOT};
 use crate::pack::{ActorTable, Packer, Totals, Unpacker};
 use crate::record::VERSION;
 
-/// The head of a cell without a residual and with one live dot.
-const ONE_DOT: u8 = 1 << 1;
 /// The tags of contents.
 const VALUE: u8 = 0;
 const MEMBER: u8 = 1;
@@ -38,7 +36,17 @@ pub(crate) struct Single<'r> {
     pub(crate) payload: Payload<'r>,
 }
 
-impl Single<'_> {
+impl<'r> Single<'r> {
+    /// Borrows a value or tally that [`Single::to_entry`] has given.
+    pub(crate) fn of(dot: Dot, entry: &'r Entry) -> Option<Self> {
+        let payload = match &entry.content {
+            Content::Value { bytes, seen } if seen.is_empty() => Payload::Value(bytes),
+            Content::Tally(tally) => Payload::Tally(tally),
+            _ => return None,
+        };
+        Some(Self { dot, at: entry.at, payload })
+    }
+
     pub(crate) fn to_entry(self) -> Entry {
         let content = match self.payload {
             Payload::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },

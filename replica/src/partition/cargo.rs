@@ -2,22 +2,21 @@
 //!
 //! Dots belong to a partition, so entries get new ones. They keep their timestamps and labels, which decide what shows and what expires.
 
-use std::collections::BTreeMap;
-
 use crdt::rules::{Label, number};
-use crdt::{Content, Hlc, Tallies, reading};
+use crdt::{Content, Hlc};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::error::StoreError;
+use crate::id::PartitionId;
 use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{CELL_BYTES, Observed};
 use crate::partition::Partition;
 use crate::partition::cursor::RecordCursor;
-use crate::partition::expiry::{Ttls, hide_expired, is_expiry_record};
 use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::PendingWrite;
+use crate::partition::removed::{Identity, Run};
 use crate::record::{self, CellState};
 use crate::store::Txn;
 
@@ -38,8 +37,8 @@ pub struct CargoCell {
     pub id: CellId,
     /// Its entries.
     pub state: CellState,
-    /// Whether some entries have expired, or a number will before its increments.
-    expires_in_parts: bool,
+    /// The partition of its dots.
+    source: PartitionId,
 }
 
 impl Cargo {
@@ -97,19 +96,17 @@ impl Draft {
 }
 
 /// Returns the increments of a cell that no reset has seen, as one addend for each run.
-fn addends(live: &Cell) -> Vec<Draft> {
-    let mut latest_by_run = BTreeMap::new();
+fn addends(source: PartitionId, live: &Cell) -> Vec<Draft> {
     let mut drafts = Vec::new();
-    for (dot, entry) in live.iter() {
-        if let Content::Tally(tally) = &entry.content {
-            latest_by_run.insert((dot.actor, tally.run), (dot, tally, entry.at));
-        } else if number::is_increment(dot, entry) {
-            drafts.push(Draft::of(dot, entry));
-        }
+    for (dot, text) in number::addends(live) {
+        let Some(entry) = live.get(dot) else { continue };
+        drafts.extend(
+            Identity::of(source, dot, entry).map(|identity| Draft::value(entry.at, text.to_vec(), identity.labels())),
+        );
     }
-    for (dot, tally, at) in latest_by_run.into_values() {
-        let amount = Tallies::new([(dot, tally)], live.iter().flat_map(|(_, entry)| entry.content.seen())).value();
-        drafts.push(Draft::value(at, amount.to_string().into_bytes(), vec![Label::Addend]));
+    for run in Run::all(live) {
+        let identity = run.identity(source);
+        drafts.push(Draft::value(run.at, identity.amount.to_string().into_bytes(), identity.labels()));
     }
     drafts
 }
@@ -121,33 +118,12 @@ struct Values {
     earlier: Vec<(Dot, Hlc)>,
     /// The old and the new dot of each imported one.
     renamed: Vec<(Dot, Dot)>,
-    /// The [`Label::Total`] that this import has made.
-    total: Option<(Dot, Hlc)>,
-    /// Those of earlier imports.
-    earlier_totals: Vec<(Dot, Hlc)>,
 }
 
 impl Values {
     fn of(live: &Cell) -> Self {
         let values = live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        let totals = live.iter().filter(|(dot, entry)| Label::Total.is_on(dot, entry));
-        let dated = |(dot, entry): (&Dot, &Entry)| (*dot, entry.at);
-        Self { earlier: values.map(dated).collect(), earlier_totals: totals.map(dated).collect(), ..Self::default() }
-    }
-
-    /// Returns the totals that get a TTL, because it would apply to their increments.
-    fn totals_under(&self, dot: &Dot, ttl: &Entry, ttls: &Ttls) -> Context {
-        let ms = expiry_ms(dot, ttl);
-        let is_set = if Label::field_ttl(dot, ttl).is_some() {
-            !Label::KeptTtl.is_on(dot, ttl) && !is_expiry_record(dot, ttl)
-        } else {
-            Label::KeyTtl.is_on(dot, ttl)
-        };
-        let is_in_force = ms.is_some() && ms == ttls.key_ms();
-        let totals =
-            self.total.iter().filter(|_| is_set || is_in_force).chain(self.earlier_totals.iter().filter(|_| is_set));
-        // An increment outlasts a TTL that had run out before it.
-        totals.filter(|(_, at)| *at <= ttl.at || ms.is_none_or(|ms| at.millis() < ms)).map(|(dot, _)| *dot).collect()
+        Self { earlier: values.map(|(dot, entry)| (*dot, entry.at)).collect(), renamed: Vec::new() }
     }
 
     fn rename(&mut self, dot: &Dot, entry: &Entry, new: Dot) {
@@ -170,10 +146,6 @@ impl Values {
     }
 }
 
-fn expiry_ms(dot: &Dot, ttl: &Entry) -> Option<u64> {
-    Label::field_ttl(dot, ttl).unwrap_or_else(|| u64::try_from(reading::parse_integer(number::value(dot, ttl)?)?).ok())
-}
-
 impl Partition {
     /// Returns the page of a key that follows a cell. It ends at the first cell that takes it to `max_bytes`.
     pub(super) fn export(
@@ -182,10 +154,8 @@ impl Partition {
         open: &OpenKey,
         after: Option<&CellId>,
         max_bytes: usize,
-        now_ms: u64,
     ) -> Result<Cargo, StoreError> {
         let deadline = self.load_cell(txn, open, CellId::deadline())?;
-        let ttls = Ttls::of(&deadline.state.live);
         let mut cargo = Cargo::default();
         if open.record.cell_count > u64::from(open.record.has_ttl) {
             let start = after.map(|id| record::hashed_cell(self.id, open.hashed(), id));
@@ -200,15 +170,13 @@ impl Partition {
                     cargo.next = Some(last.id.clone());
                     break;
                 }
-                let cell = pack(cell, &ttls, now_ms);
+                let cell = pack(cell, self.id);
                 bytes += cell.size_bytes() + open.key.len();
                 cargo.cells.push(cell);
             }
         }
         let string = cargo.next.is_none().then(|| self.load_cell(txn, open, CellId::value())).transpose()?;
-        cargo
-            .cells
-            .extend(string.into_iter().chain([deadline]).filter(has_cargo).map(|cell| pack(cell, &ttls, now_ms)));
+        cargo.cells.extend(string.into_iter().chain([deadline]).filter(has_cargo).map(|cell| pack(cell, self.id)));
         Ok(cargo)
     }
 
@@ -268,27 +236,8 @@ impl Partition {
     }
 }
 
-fn pack(cell: OpenCell, ttls: &Ttls, now_ms: u64) -> CargoCell {
-    let state = CellState { live: cell.state.live, ..CellState::default() };
-    let has_expired_entries = (cell.old_expiry_ms.is_some() || ttls.passed(now_ms) > 0) && {
-        let mut shown = state.clone();
-        hide_expired(ttls, cell.id.kind, &mut shown, now_ms);
-        shown != state
-    };
-    let expires_in_parts = has_expired_entries
-        || match cell.id.kind {
-            CellKind::Value => has_short_lived_base(&state.live, ttls),
-            CellKind::Field => Ttls::of_field(&state.live).is_some_and(|ttls| has_short_lived_base(&state.live, &ttls)),
-            _ => false,
-        };
-    CargoCell { id: cell.id, state, expires_in_parts }
-}
-
-/// Returns whether increments would outlast the value that they add to.
-fn has_short_lived_base(live: &Cell, ttls: &Ttls) -> bool {
-    let mut expiries =
-        live.iter().filter_map(|(dot, entry)| ttls.value_ms(dot, entry).filter(|_| number::is_base(dot, entry)));
-    expiries.any(|base_ms| ttls.key_ms().is_none_or(|ms| ms > base_ms))
+fn pack(cell: OpenCell, source: PartitionId) -> CargoCell {
+    CargoCell { id: cell.id, state: CellState { live: cell.state.live, ..CellState::default() }, source }
 }
 
 /// A cell that receives entries.
@@ -317,38 +266,19 @@ impl Import<'_, '_> {
     fn add_values(&mut self, incoming: &CargoCell) -> Values {
         let live = &incoming.state.live;
         let mut values = Values::of(&self.cell.state.live);
-        let increments = addends(live);
-        let is_written =
-            |(dot, entry): &(&Dot, &Entry)| entry.content == Content::Member || number::value(dot, entry).is_some();
-        let written: Vec<(&Dot, &Entry)> = live.iter().filter(is_written).collect();
-
-        // A counter becomes one value where it can. Two imports of that show as one, whereas two sets of increments add up.
-        let is_one_number = written.len() < 2 && written.iter().all(|(dot, entry)| number::is_base(dot, entry));
-        let may_fold = is_one_number && !self.cell.was_present && !incoming.expires_in_parts;
-        if may_fold && let Some(counted_at) = increments.iter().map(|increment| increment.at).max() {
-            let total = reading::winner(live).unwrap_or_default().into_owned();
-            if let Some((dot, base)) = written.first() {
-                let draft = Draft::value(counted_at.max(base.at), total, Draft::of(dot, base).labels);
-                values.rename(dot, base, self.add(draft, Context::new()));
-            } else {
-                values.total =
-                    Some((self.add(Draft::value(counted_at, total, vec![Label::Total]), Context::new()), counted_at));
+        for (dot, entry) in live.iter() {
+            if entry.content == Content::Member || number::value(dot, entry).is_some() {
+                values.rename(dot, entry, self.add(Draft::of(dot, entry), Context::new()));
             }
-            return values;
         }
-        for (dot, entry) in written {
-            values.rename(dot, entry, self.add(Draft::of(dot, entry), Context::new()));
-        }
-        for increment in increments {
-            self.add(increment, Context::new());
+        for addend in addends(incoming.source, live) {
+            self.add(addend, Context::new());
         }
         values
     }
 
     fn add_ttls(&mut self, live: &Cell, values: &Values) {
         let kind = self.cell.id.kind;
-        let ttls = if kind == CellKind::Deadline { Some(Ttls::of(live)) } else { Ttls::of_field(live) };
-        let Some(ttls) = ttls else { return };
         for (dot, entry) in live.iter().filter(|(dot, entry)| is_ttl(kind, dot, entry)) {
             let mut draft = Draft::of(dot, entry);
             // The copy that an earlier page has brought.
@@ -359,9 +289,7 @@ impl Import<'_, '_> {
 
             // A TTL without labels applies to everything.
             if Label::all(dot, entry).next().is_some() {
-                let mut named = values.named_by(dot, entry);
-                named.union(&values.totals_under(dot, entry, &ttls));
-                draft.labels.extend(named.dots().map(Label::ValueTtl));
+                draft.labels.extend(values.named_by(dot, entry).dots().map(Label::ValueTtl));
                 if draft.labels.is_empty() {
                     continue;
                 }

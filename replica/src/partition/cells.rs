@@ -10,10 +10,12 @@ use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::cursor::{CellCursor, Listed, RecordCursor};
 use crate::partition::expiry::{Ttls, field_due_ms};
+use crate::partition::large_value::LargeValue;
 use crate::partition::open::{Digest, Growth, OpenCell, OpenKey, size_of};
 use crate::partition::rank_index::SortKey;
 use crate::record::{self, CellState};
 use crate::store::Txn;
+use crate::wal::splice::MIN_SPLICED_BYTES;
 
 /// A key that has changed. Each pair has the state before and after.
 pub(super) struct KeyChange<'k> {
@@ -31,18 +33,28 @@ impl Partition {
         self.try_open(txn, key)?
     }
 
+    /// As [`Partition::open`], with a [stub](super::large_value) for a large value.
+    pub(super) fn open_with_stub(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
+        let mut open = OpenKey::absent(key);
+        self.load_key(txn, &mut open, Digest::Wanted)??;
+        Ok(open)
+    }
+
     /// Returns whether a key is readable and has more than this many cells.
     pub(super) fn has_more_cells(&self, txn: &Txn<'_>, key: &[u8], cells: u64) -> bool {
-        self.open(txn, key).is_ok_and(|open| open.record.cell_count > cells)
+        self.open_with_stub(txn, key).is_ok_and(|open| open.record.cell_count > cells)
     }
 
     /// Opens a key. The inner error means that its record does not decode.
     pub(super) fn try_open(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
         let mut open = OpenKey::absent(key);
-        Ok(self.load_key(txn, &mut open, Digest::Wanted)?.map(|()| open))
+        Ok(self.load_key(txn, &mut open, Digest::Wanted)?.map(|()| {
+            open.restore_value();
+            open
+        }))
     }
 
-    /// Reads the record of an absent key into it. The inner error means that the record does not decode.
+    /// Reads the record of an absent key into it, with a stub for a large value. The inner error means that the record does not decode.
     pub(super) fn load_key(
         &self,
         txn: &Txn<'_>,
@@ -51,7 +63,18 @@ impl Partition {
     ) -> Result<Result<(), StoreError>, StoreError> {
         let path = record::hashed_key_record(self.id, open.hashed());
         let mut decoded = Ok(());
-        txn.read(&path, |stored| decoded = stored.map_or(Ok(()), |it| self.decode_key(open, &path, it, digest)))?;
+        txn.read(&path, |stored| {
+            let Some(stored) = stored else { return };
+            if stored.len() > MIN_SPLICED_BYTES
+                && let Some(large) = LargeValue::find(txn, &path, &self.actors)
+            {
+                decoded = self.decode_key(open, &path, &large.short_record(), digest);
+                open.size_delta_bytes = -size_of(&path, stored);
+                open.large_value = Some(Box::new(large));
+            } else {
+                decoded = self.decode_key(open, &path, stored, digest);
+            }
+        })?;
         open.path = path;
         Ok(decoded)
     }
@@ -88,9 +111,25 @@ impl Partition {
         }
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
-        let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
-        let grown = open.size_delta_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
-        let growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        let mut record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
+        let mut spliced = None;
+        if let Some(short) = &record
+            && let Some(large) = open.large_value.take_if(|large| open.record.value.live.get(&large.dot).is_some())
+        {
+            if let Some(stub) = key::only_value(short, &self.actors) {
+                spliced = Some(large.into_splices(short, &stub));
+            } else {
+                large.restore(&mut open.record.value.live);
+                record = Some(key::pack(&open.record, &mut self.actors));
+            }
+        }
+        let record_len = spliced.as_ref().map(|(_, len)| *len).or(record.as_ref().map(Vec::len));
+        let grown = open.size_delta_bytes + record_len.map_or(0, |len| (path.len() + len) as i64);
+        let mut growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        if open.key == feed::RETRACTIONS {
+            self.has_new_retractions = record.is_some();
+            growth = Growth { bytes: 0, cells: 0 };
+        }
         self.count_change(
             txn,
             &KeyChange {
@@ -102,10 +141,11 @@ impl Partition {
                 growth,
             },
         );
-        match record {
-            Some(record) => txn.put(&path, &record),
-            None if open.is_stored => txn.remove(&path),
-            None => {}
+        match (record, spliced) {
+            (_, Some((splices, _))) => txn.splice(&path, &splices),
+            (Some(record), None) => txn.put(&path, &record),
+            (None, None) if open.is_stored => txn.remove(&path),
+            (None, None) => {}
         }
     }
 
@@ -251,7 +291,7 @@ impl Partition {
         }
         open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
-        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) {
+        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) && open.key != feed::RETRACTIONS {
             self.reindex_feed_entry(txn, (&open.key, &cell.id.name), &path, &cell.state);
         }
         open.size_delta_bytes -= cell.old_bytes;

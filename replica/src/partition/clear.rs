@@ -1,13 +1,17 @@
 //! Removes all keys of a partition, or of one of its namespaces.
 
+use std::ops::ControlFlow;
+
+use crate::context::Context;
 use crate::message::Change;
 use crate::model::feed;
 use crate::model::namespace::Namespace;
-use crate::model::place::Place;
+use crate::model::place::{CellKind, Place};
 use crate::operation::{Failure, Write};
 use crate::partition::Partition;
 use crate::partition::cursor::RecordCursor;
 use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::walk::Start;
 use crate::record;
 use crate::store::Txn;
 
@@ -47,11 +51,24 @@ impl Partition {
         seen.union(&self.meta.residual);
         let mut keys = RecordCursor::new(record::keys(self.id));
         let mut resets = Vec::new();
-        let is_by_prefix = self.can_remove_by_prefix(txn, None)?;
+        let is_cut_off = self.removed.cut_off_at.is_some();
+        let is_by_prefix = !is_cut_off && self.can_remove_by_prefix(txn, None)?;
         while !is_by_prefix && let Some((path, stored)) = keys.next(txn)? {
             let open = self.open_record(path, &stored)?;
             let of_key = self.observe_cells(txn, &open, &Put::Nothing, &mut seen)?;
+            if is_cut_off {
+                self.record_removed_in_key(txn, &open, &seen, &of_key)?;
+            }
             resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
+        }
+        if is_cut_off {
+            // The copies of what was removed earlier must still go.
+            let mut kept = Context::new();
+            self.walk(txn, feed::RETRACTIONS, CellKind::Note, Start::First, &mut |_, cell| {
+                kept.extend(cell.live.dots().copied());
+                ControlFlow::Continue(())
+            })?;
+            seen = seen.minus(&kept);
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         let (feeds, floor) = (self.stored_feeds(txn)?, [change.dot].into_iter().collect());

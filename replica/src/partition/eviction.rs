@@ -21,6 +21,7 @@ use crate::partition::expiry::{Expired, Ttls, hide_field, is_expiry_record};
 use crate::partition::meter::MemoryMeter;
 use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::{PendingWrite, Put, Sweep, WriteEnv};
+use crate::partition::retraction::prefix_of;
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
 
@@ -162,6 +163,10 @@ impl Partition {
         let was_visible = self.read(txn, key, &Read::Summary, env.wall_ms)?.kind.is_some();
         let mut pending = PendingWrite::new(WriteEnv { expiry_sweep: Some(Sweep::AllOwnersSeen), ..env });
         let is_removable = self.is_removable(txn, &open, which, env.wall_ms)?;
+        // A moved copy need not be evicted, unless its TTL has been retracted.
+        let is_retracted = self.removed.cut_off_at.is_some()
+            && !self.retractions(txn, &prefix_of(key), &prefix_of(key), 0)?.is_empty();
+        let minted = self.minted();
         self.checksums.begin();
         let outcome = match is_removable {
             true => self.remove_key(txn, &mut open, &Put::Evicted, &mut pending).map_err(Failure::from),
@@ -170,6 +175,10 @@ impl Partition {
         if is_removable && outcome.is_ok() && !pending.changes.is_empty() {
             self.close(txn, open);
         }
+        if !is_retracted {
+            self.removed.forget_after(minted);
+        }
+        let outcome = outcome.and_then(|()| self.write_retractions(txn, &mut pending));
         let outcome = outcome.and_then(|()| self.write_feed_entries(txn, &mut pending));
         self.end_write(txn, outcome.as_ref().err());
         let evicted = match () {
@@ -227,6 +236,7 @@ impl Partition {
         id: CellId,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
+        open.restore_value();
         let mut cell = self.load_cell(txn, open, id.clone())?;
         let mut shown = cell.state.clone();
         hide_field(&mut shown, pending.now_ms());

@@ -61,6 +61,9 @@ impl Partition {
             let changes = std::mem::take(&mut pending.changes);
             pending.push_unlisted(&changes);
         }
+        if self.removed.is_due() && outcome.is_ok() {
+            outcome = self.write_retractions(txn, pending);
+        }
         if self.feeds.is_some() && outcome.is_ok() {
             outcome = self.write_feed_entries(txn, pending);
         }

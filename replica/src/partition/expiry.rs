@@ -130,7 +130,7 @@ impl Partition {
         if self.caches.next_expiry_ms.is_none() && !self.caches.due_fields.borrow().may_have(now_ms) {
             return Ok(None);
         }
-        let open = self.open(txn, key)?;
+        let open = self.open_with_stub(txn, key)?;
         if self.has_due_fields(txn, &open, now_ms)? {
             return Ok(Some(self.ttls(txn, &open)?.unwrap_or_else(|| Ttls::of(&Cell::default()))));
         }

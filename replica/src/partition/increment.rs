@@ -114,7 +114,10 @@ impl Partition {
         }
         let live = &cell.state.live;
         let Amount::Exact(exact) = by else {
-            let own: Vec<_> = number::addends(live).filter(|(dot, _)| dot.actor == self.me).collect();
+            // A moved run must keep its label.
+            let is_own =
+                |dot: &Dot| dot.actor == self.me && live.get(dot).is_some_and(|entry| Label::run(dot, entry).is_none());
+            let own: Vec<_> = number::addends(live).filter(|(dot, _)| is_own(dot)).collect();
             let text = by.text();
             let folded = if own.len() < MAX_ADDENDS { &[][..] } else { &own };
             let sum = number::sum(&folded.iter().map(|(_, text)| *text).chain([&text[..]]).collect::<Vec<_>>());

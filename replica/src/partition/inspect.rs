@@ -12,16 +12,21 @@ use crate::message::KeyState;
 use crate::model::feed;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
-use crate::pack::key;
+use crate::pack::{key, plain};
 use crate::partition::Partition;
-use crate::partition::cursor::CellCursor;
 use crate::partition::expiry::{Expired, Ttls, hide_expired, hide_field};
 use crate::partition::meter::MemoryMeter;
 use crate::partition::open::{Digest, OpenKey};
-use crate::partition::walk::Start;
+use crate::partition::walk::{Start, walk_records};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
 use crate::residual::Residual;
 use crate::store::Txn;
+
+/// Copies of a larger key are compared by their clocks, if a read needs only a part of it.
+const MAX_COMPARED_CELLS: u64 = 4;
+
+/// The most cells for which a read reserves memory before it is charged.
+const RESERVED_CELLS: u64 = 1_024;
 
 /// The most cells that an explain report lists.
 const MAX_EXPLAINED_CELLS: usize = 64;
@@ -121,6 +126,15 @@ fn hide_fields(cells: &mut [(CellId, CellState)], now_ms: u64) {
     cells.iter_mut().filter(|(id, _)| id.kind == CellKind::Field).for_each(|(_, cell)| hide_field(cell, now_ms));
 }
 
+/// Returns whether a read needs the bytes of the key's string.
+fn shows_value(read: &Read) -> bool {
+    match read {
+        Read::Summary | Read::Call(_) => false,
+        Read::Cells(ids) => ids.iter().any(|id| id.kind == CellKind::Value),
+        _ => true,
+    }
+}
+
 /// Adds the TTL cell to `ids`, so that expired entries can be hidden.
 fn with_ttl_cell(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
     if open.record.has_ttl && !ids.iter().any(|id| id.kind == CellKind::Deadline) {
@@ -162,7 +176,10 @@ impl Partition {
 
     /// Returns the digest of a read, and the size of the values loaded to compute it.
     pub(crate) fn digest_and_size(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
-        let open = self.open(txn, key)?;
+        let mut open = self.open_with_stub(txn, key)?;
+        if shows_value(read) {
+            open.restore_value();
+        }
         match read {
             _ if read.is_value_only() && !open.record.has_ttl => {
                 Ok((open.record.value_digest, open.record.value.payload_bytes()))
@@ -226,6 +243,9 @@ impl Partition {
     ) -> Result<Found, StoreError> {
         let mut open = OpenKey::absent(key);
         self.load_key(txn, &mut open, Digest::Unused)??;
+        if shows_value(read) {
+            open.restore_value();
+        }
         let has_due_fields = self.has_due_fields(txn, &open, now_ms)?;
         if !open.record.has_ttl && !has_due_fields && (read.is_value_only() || *read == Read::Summary) {
             let KeyRecord { live_cells_by_kind: counts, value, .. } = open.record;
@@ -254,6 +274,9 @@ impl Partition {
                 .for_each(|it| *it = it.saturating_sub(hidden));
         } else if has_due_fields {
             expired = Expired::Part;
+        }
+        if expired == Expired::Part {
+            open.restore_value();
         }
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = MemoryMeter::new(usize::MAX);
@@ -303,14 +326,21 @@ impl Partition {
             }
             Read::All => {
                 txn.check_budget(open.record.cell_count)?;
-                let mut cells = CellCursor::new(self.id, open);
-                while let Some((id, record)) = cells.next(txn)? {
-                    let record = record.filter(|_| id.kind != CellKind::Deadline);
-                    if ids.add(id, record.map(|it| key::unpack_cell(&it, &self.actors)).transpose()?).is_break() {
-                        break;
-                    }
+                ids.cells.reserve(open.record.cell_count.min(RESERVED_CELLS) as usize + 1);
+                ids.extend((!open.record.value.is_empty()).then(CellId::value).into_iter());
+                if open.record.cell_count == u64::from(open.record.has_ttl) {
+                    return Ok(());
                 }
-                Ok(())
+                walk_records(txn, &record::cells(self.id, key), Start::First, |rest, record| {
+                    let kind = rest
+                        .first()
+                        .copied()
+                        .and_then(CellKind::from_code)
+                        .ok_or_else(|| StoreError("unknown cell kind".to_owned()))?;
+                    let state =
+                        (kind != CellKind::Deadline).then(|| key::unpack_cell(record, &self.actors)).transpose()?;
+                    Ok(ids.add(CellId { kind, name: rest[1..].to_vec() }, state))
+                })
             }
             Read::Slice { kind, from, to } => {
                 let count = open.record.live_cells_by_kind.of(*kind);
@@ -362,9 +392,9 @@ impl Partition {
             distance > FAR_CELLS && (distance > count / FAR_PART || self.caches.rank_indexes.borrow().has(key, kind));
         // Sorted sets are ordered by score, not by name.
         if wanted > 0 && is_far && kind != CellKind::Score {
-            return self.with_rank_index(txn, key, kind, |index| {
-                ids.extend(index.at(ranks).map(|(name, _)| CellId { kind, name: name.to_vec() }));
-            });
+            let first =
+                self.with_rank_index(txn, key, kind, |index| index.at(ranks).next().map(|(name, _)| name.to_vec()))?;
+            return first.map_or(Ok(()), |first| self.select_from(txn, key, kind, Start::From(&first), 0..wanted, ids));
         }
         match ranks.start <= to_end {
             true => self.select_from(txn, key, kind, Start::First, ranks, ids),
@@ -386,12 +416,21 @@ impl Partition {
             return Ok(());
         }
         let mut step = 0;
-        self.walk(txn, key, kind, start, &mut |name, state| {
-            step += 1;
-            if step > steps.start {
-                ids.add(CellId { kind, name: name.to_vec() }, Some(state.clone()))?;
+        ids.cells.reserve((steps.end - steps.start).min(32) as usize + 1);
+        let prefix = record::cell(self.id, key, &CellId { kind, name: Vec::new() });
+        walk_records(txn, &prefix, start, |name, record| {
+            // A plain cell is present.
+            if step < steps.start && plain::read_cell(record, &self.actors, |_| ()).is_some() {
+                step += 1;
+                return Ok(ControlFlow::Continue(()));
             }
-            if step == steps.end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let state = key::unpack_cell(record, &self.actors)?;
+            if !reading::is_present(&state.live) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            step += 1;
+            let is_full = step > steps.start && ids.add(CellId { kind, name: name.to_vec() }, Some(state)).is_break();
+            Ok(if is_full || step == steps.end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         if matches!(start, Start::Last | Start::Before(_)) {
             ids.cells.reverse();
@@ -401,7 +440,17 @@ impl Partition {
 
     /// Everything a merge with another replica's view needs. `None` if it is too large to send at once.
     pub(crate) fn view(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<Option<KeyView>, StoreError> {
-        self.view_of(txn, &self.open(txn, key)?, read)
+        let mut open = self.open_with_stub(txn, key)?;
+        if shows_value(read) || !matches!(read, Read::Cells(_)) {
+            open.restore_value();
+        }
+        self.view_of(txn, &open, read)
+    }
+
+    /// Returns whether the [view](Partition::view) for a read would be much larger than its result.
+    pub(crate) fn has_costly_view(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> bool {
+        let is_large = |open: OpenKey| open.record.cell_count > MAX_COMPARED_CELLS || open.large_value.is_some();
+        !matches!(read, Read::Cells(_) | Read::All) && self.open_with_stub(txn, key).is_ok_and(is_large)
     }
 
     fn view_of(&self, txn: &Txn<'_>, open: &OpenKey, read: &Read) -> Result<Option<KeyView>, StoreError> {

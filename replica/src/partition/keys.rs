@@ -5,6 +5,7 @@ pub(super) mod feed;
 pub(super) mod frozen;
 mod moving;
 mod plain;
+mod strings;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -294,7 +295,7 @@ impl<'a, 's> Keys<'a, 's> {
         if self.read(key, &Read::Summary)?.kind.is_none() {
             return Ok(0);
         }
-        self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
+        self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::Summary)
     }
 
     /// Makes the [version](Keys::version) of a key exact for the next five minutes, for the writes of this node.
@@ -388,6 +389,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::write`].
     pub fn add_inexact(&mut self, key: &[u8], cell: &CellId, by: &[u8]) -> Result<(), Failure> {
         self.change(key, Target::Cell(cell), |partition, txn, open, own| {
+            open.restore_value();
             partition.add(txn, open, partition.load_cell(txn, open, cell.clone())?, Amount::Text(by), own)
         })
     }
@@ -569,7 +571,7 @@ impl<'a, 's> Keys<'a, 's> {
         }
         let mut builder = IndexBuilder::new(kind);
         self.walk(key, kind, Start::First, &mut |name, cell| {
-            builder.add(name, &cell.live);
+            builder.add(name, &reading::winner(&cell.live).unwrap_or_default());
             ControlFlow::Continue(())
         })?;
         Ok(RankIndexes::default().build(key, builder, then))
@@ -630,7 +632,7 @@ impl<'a, 's> Keys<'a, 's> {
     }
 
     /// Returns the cells at each of these ranks, as [`Keys::at_places`] does, while their names fit in `limit_bytes`.
-    /// O(places log cells + cells / 256).
+    /// O(places log cells).
     ///
     /// # Errors
     /// As [`Keys::read`].

@@ -11,6 +11,7 @@ use crate::model::place::{CellId, CellKind, Place};
 use crate::pack::delta::DeltaReader;
 use crate::partition::Partition;
 use crate::partition::cursor::{CellCursor, RecordCursor};
+use crate::partition::large_value::{patch_in, resolve};
 use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::{PendingWrite, WriteEnv};
 use crate::partition::plain::{PlainKey, PlainWrite};
@@ -82,16 +83,14 @@ impl Partition {
             // Nothing counts as expired, since the author's events decide what is removed.
             let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
             let mut open = PlainKey::default();
-            while changes.apply_plain(|change| {
-                latest = change.entry.map_or(latest, |single| single.at.max(latest));
+            while let Some(key) = changes.next_plain_key()
+                && let Some(mut plain) = PlainWrite::open((&mut *self, &mut *txn), (&mut open, key), &mut pending)?
+                && plain.apply_run(changes, &mut latest)?
+            {
                 open.close();
-                let is_new = !self.meta.clock.contains(&change.dot);
-                let plain = PlainWrite::open((&mut *self, &mut *txn), (&mut open, change.key), &mut pending)?;
-                plain.filter(|_| is_new).map_or(Ok(false), |mut plain| plain.apply_remote(change))
-            })? {
-                if changes.is_at_end() {
-                    return Ok(Merged::default());
-                }
+            }
+            if changes.is_at_end() {
+                return Ok(Merged::default());
             }
             let rest = changes.into_changes()?;
             if !rest.iter().all(|change| is_valid(self, change)) {
@@ -119,58 +118,90 @@ impl Partition {
         is_of_delta: impl Fn(&Dot) -> bool,
     ) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
-        // Several siblings that are written at once are one change of their cell.
-        let is_of_one_cell =
-            |one: &Change, next: &Change| matches!(one.place, Place::Cell(..)) && one.place == next.place;
-        for group in changes.chunk_by(is_of_one_cell) {
-            let Some(change) = group.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
-            match &change.place {
-                Place::Cell(key, id) => joined.add(self.apply_cell_changes(txn, (key, id), group, &is_of_delta)?),
-                Place::Key(key) => {
-                    let mut open = self.open_lossy(txn, key)?;
+        for of_key in changes.chunk_by(|one, next| one.place.key().is_some() && one.place.key() == next.place.key()) {
+            let Some(change) = of_key.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
+            let Some(key) = change.place.key() else {
+                self.remove_all_seen(txn, &change.seen)?;
+                self.add_to_clock(txn, change.dot, change.place.borrowed());
+                continue;
+            };
+            let mut open = self.open_with_stub(txn, key).or_else(|_| self.open_lossy(txn, key))?;
+            // Several siblings that are written at once are one change of their cell.
+            for group in of_key.chunk_by(|one, next| matches!(one.place, Place::Cell(..)) && one.place == next.place) {
+                let Some(change) = group.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
+                if let Place::Cell(_, id) = &change.place {
+                    joined.add(self.apply_cell_changes(txn, &mut open, id, group, &is_of_delta)?);
+                } else {
                     self.remove_seen_in_key(txn, &mut open, &change.seen)?;
-                    self.add_to_clock(txn, change.dot, change.place.borrowed());
-                    self.close(txn, open);
-                }
-                Place::Partition => {
-                    self.remove_all_seen(txn, &change.seen)?;
                     self.add_to_clock(txn, change.dot, change.place.borrowed());
                 }
             }
+            self.save(txn, &mut open);
         }
         Ok(joined)
+    }
+
+    /// Returns whether each new patch of a delta will find the value that it changes.
+    pub(crate) fn has_patched_values(&self, txn: &Txn<'_>, changes: &[Change]) -> bool {
+        let mut written = Context::new();
+        for change in changes.iter().filter(|change| !self.meta.clock.contains(&change.dot)) {
+            if change.is_patch() {
+                let (Some(key), Some((base, _))) = (change.place.key(), patch_in(change, self.limits.cell_bytes))
+                else {
+                    return false;
+                };
+                let Ok(mut open) = self.open_with_stub(txn, key) else { return false };
+                let cell = Self::take_value(&mut open);
+                let will_be_written = written.contains(&base) && !self.has_seen(&open, &cell, &base);
+                if cell.state.live.get(&base).is_none() && !will_be_written {
+                    return false;
+                }
+            }
+            written.insert(change.dot);
+        }
+        true
     }
 
     /// Applies events of one author to one cell.
     fn apply_cell_changes(
         &mut self,
         txn: &mut Txn<'_>,
-        (key, id): (&[u8], &CellId),
+        open: &mut OpenKey,
+        id: &CellId,
         changes: &[Change],
         is_of_delta: &dyn Fn(&Dot) -> bool,
     ) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
-        let mut open = self.open_lossy(txn, key)?;
         let mut cell = match id.kind {
-            CellKind::Value => Self::take_value(&mut open),
-            _ => self.load_lossy(txn, &open, id.clone())?,
+            CellKind::Value => Self::take_value(open),
+            _ => self.load_lossy(txn, open, id.clone())?,
         };
         // Plain replication (everything here was seen by the author) is no merge.
         // Of several events of one command, the first has seen the old dots, and the next only the first.
         let unseen = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
         let is_concurrent = |dot: &Dot| !is_of_delta(dot) && unseen.clone().all(|change| !change.seen.contains(dot));
         let merges = cell.state.live.dots().any(is_concurrent);
+        // Equal siblings count as one.
+        if let Some(large) = open.large_value.take_if(|_| merges && id.kind == CellKind::Value) {
+            large.restore(&mut cell.state.live);
+        }
         let before = merges.then(|| cell.state.live.clone());
         for change in changes {
-            if !self.meta.clock.contains(&change.dot) {
-                self.apply_to_cell(txn, &mut open, &mut cell, change);
+            if self.meta.clock.contains(&change.dot) {
+                continue;
+            }
+            if change.is_patch() {
+                let resolved =
+                    resolve(change, &cell.state.live, open.large_value.as_deref_mut(), self.limits.cell_bytes)?;
+                self.apply_to_cell(txn, open, &mut cell, &resolved);
+            } else {
+                self.apply_to_cell(txn, open, &mut cell, change);
             }
         }
         if let Some(before) = before {
-            joined.record_merge(key, id, &before, &cell.state.live);
+            joined.record_merge(&open.key, id, &before, &cell.state.live);
         }
-        self.store_cell(txn, &mut open, cell);
-        self.save(txn, &mut open);
+        self.store_cell(txn, open, cell);
         Ok(joined)
     }
 
@@ -207,6 +238,7 @@ impl Partition {
         open: &mut OpenKey,
         seen: &Context,
     ) -> Result<(), StoreError> {
+        self.remove_plain_cells(txn, open, seen, false)?;
         self.discard_in_cells(txn, open, seen)?;
         open.record.residual.union(&self.meta.clock.lacking(seen));
         Ok(())

@@ -3,6 +3,7 @@
 
 use crate::digest::hash_of;
 use crate::model::place::CellId;
+use crate::partition::large_value::LargeValue;
 use crate::partition::rank_index::SortKey;
 use crate::record::{CellState, KeyRecord};
 
@@ -14,6 +15,8 @@ pub(crate) struct OpenKey {
     /// The storage key of its record; empty until that is read.
     pub(super) path: Vec<u8>,
     pub(super) record: KeyRecord,
+    /// Set if `record` has a stub in the place of its value.
+    pub(super) large_value: Option<Box<LargeValue>>,
     pub(super) is_stored: bool,
     /// Whether the key existed for clients when it was opened, ignoring expiry.
     pub(super) was_present: bool,
@@ -37,6 +40,13 @@ impl OpenKey {
     pub(super) fn damaged(key: &[u8], record: KeyRecord) -> Self {
         // The key count may end up one too high, but never too low: at 0, scans are skipped.
         Self { old_cell_count: record.cell_count, record, is_stored: true, is_damaged: true, ..Self::absent(key) }
+    }
+
+    /// Puts a large value in the place of its stub. Code that reads the bytes of the value must call this first.
+    pub(super) fn restore_value(&mut self) {
+        if let Some(large) = self.large_value.take() {
+            large.restore(&mut self.record.value.live);
+        }
     }
 
     pub(super) fn hashed(&self) -> (&[u8], u64) {

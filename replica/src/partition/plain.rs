@@ -14,12 +14,15 @@ use crdt::{Tally, reading};
 
 use crate::digest::hash_of;
 use crate::error::StoreError;
-use crate::id::{Dot, PartitionId};
+use crate::id::{Actor, Dot, PartitionId};
 use crate::model::place::{CellKind, dot_digest};
 use crate::operation::Found;
+use crate::pack::key;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
+use crate::partition::expiry::Ttls;
 use crate::partition::open::size_of;
+use crate::partition::removed::fingerprint;
 use crate::record;
 use crate::store::{Hint, Txn};
 
@@ -41,6 +44,9 @@ pub(super) struct PlainKey {
     head: Head,
     /// The dot of its string, and its tally if it is a counter.
     value: Option<(Dot, Option<Tally>)>,
+    /// The [fingerprint](Partition::fingerprint_of) of its string.
+    fingerprint: u64,
+    /// `None` also if its TTL cell has several entries, of which none has passed. Only reads and the events of other nodes are plain then.
     ttl: Option<Ttl>,
 }
 
@@ -56,6 +62,7 @@ struct Stored {
 struct Ttl {
     dot: Dot,
     ms: u64,
+    fingerprint: u64,
     record: Stored,
 }
 
@@ -84,6 +91,21 @@ impl PlainKey {
         if self.value.is_some() { Some(CellKind::Value) } else { self.head.present.map(|(kind, _)| kind) }
     }
 
+    /// Returns the label of its TTL, if it exists.
+    #[inline]
+    fn ttl_label(&self) -> Option<Label<Actor>> {
+        match self.value {
+            Some((value, None)) => Some(Label::ValueTtl(value)),
+            _ => self.kind().map(|_| Label::KeyTtl),
+        }
+    }
+
+    /// Returns its expiry time, unless only the merge rules can tell.
+    #[inline]
+    pub(super) fn expiry_ms(&self) -> Option<Option<u64>> {
+        (self.ttl.is_some() == self.head.has_ttl).then(|| self.ttl.map(|ttl| ttl.ms))
+    }
+
     /// Returns the digest of all its cells.
     #[inline]
     fn digest(&self) -> u64 {
@@ -109,7 +131,7 @@ impl PlainKey {
         if let Some((kind, count)) = self.head.present {
             found.counts.of_mut(kind).into_iter().for_each(|it| *it = count);
         }
-        self.ttl.is_none().then_some(found)
+        (!self.head.has_ttl).then_some(found)
     }
 
     /// Returns the type of the key, and the number of its members, fields or elements.
@@ -137,6 +159,16 @@ fn count_of(dot: &Dot, tally: &Tally) -> Option<i64> {
 }
 
 impl Partition {
+    /// Returns what is [recorded](super::removed) when an entry is removed.
+    #[inline]
+    pub(super) fn fingerprint_of(&self, single: &Single<'_>) -> u64 {
+        match single.payload {
+            _ if !self.removed.is_recording => 0,
+            Payload::Value(bytes) | Payload::Labelled(bytes, _) => fingerprint(single.at, bytes),
+            Payload::Member | Payload::Tally(_) => fingerprint(single.at, b""),
+        }
+    }
+
     /// Opens a key unless it is open. Returns whether it is plain, with nothing expired.
     #[inline]
     pub(super) fn open_plain(
@@ -170,6 +202,7 @@ impl Partition {
             let parsed = plain::read_key(record, &self.actors, &mut open.head, |single| {
                 let tally = if let Payload::Tally(tally) = single.payload { Some(*tally) } else { None };
                 open.value = Some((single.dot, tally));
+                open.fingerprint = self.fingerprint_of(single);
                 is_plain = matches!(single.payload, Payload::Value(_))
                     || tally.is_some_and(|it| count_of(&single.dot, &it).is_some());
                 value.into_iter().for_each(|value| *value = value_of(single));
@@ -182,33 +215,39 @@ impl Partition {
             return Ok(false);
         }
         open.path_len = open.buffer.len();
-        if open.head.has_ttl {
-            let ttl = self.plain_ttl(txn, open);
-            open.ttl = ttl.inspect_err(|_| open.close())?.filter(|ttl| ttl.ms > now_ms);
-            if open.ttl.is_none() {
-                open.close();
-            }
+        // At time 0 nothing has expired.
+        if open.head.has_ttl && now_ms > 0 && !self.load_ttl(txn, open, now_ms).inspect_err(|_| open.close())? {
+            open.close();
         }
         Ok(open.path_len > 0)
     }
 
-    fn plain_ttl(&self, txn: &Txn<'_>, open: &mut PlainKey) -> Result<Option<Ttl>, StoreError> {
-        let label = match (open.value, open.head.present) {
-            (Some((value, None)), _) => Label::ValueTtl(value),
-            (None, None) => return Ok(None),
-            _ => Label::KeyTtl,
-        };
+    /// Reads the TTL cell. Returns whether nothing has expired.
+    fn load_ttl(&self, txn: &Txn<'_>, open: &mut PlainKey, now_ms: u64) -> Result<bool, StoreError> {
+        let Some(label) = open.ttl_label() else { return Ok(false) };
         let path = open.cell_path(CellKind::Deadline, b"");
-        let (ttl, hint) = txn.find(path, |record| {
-            let bytes = size_of(path, record?);
-            plain::read_cell(record?, &self.actors, |single| match single.payload {
-                Payload::Labelled(text, mark) if *mark == label.to_mark(&single.dot) => {
-                    Some((single.dot, u64::try_from(reading::parse_integer(text)?).ok()?, bytes))
-                }
+        let mut ttl = None;
+        let (is_unexpired, hint) = txn.find(path, |record| {
+            let Some(record) = record else { return false };
+            let read = |single: &Single<'_>| match single.payload {
+                Payload::Labelled(text, mark) if *mark == label.to_mark(&single.dot) => Some(Ttl {
+                    dot: single.dot,
+                    ms: u64::try_from(reading::parse_integer(text)?).ok()?,
+                    fingerprint: self.fingerprint_of(single),
+                    record: Stored { bytes: size_of(path, record), ..Stored::default() },
+                }),
                 _ => None,
-            })?
+            };
+            ttl = plain::read_cell(record, &self.actors, read).flatten();
+            match ttl {
+                Some(ttl) => ttl.ms > now_ms,
+                None => {
+                    key::unpack_cell(record, &self.actors).is_ok_and(|cell| Ttls::of(&cell.live).passed(now_ms) == 0)
+                }
+            }
         })?;
-        Ok(ttl.map(|(dot, ms, bytes)| Ttl { dot, ms, record: Stored { hint, bytes } }))
+        open.ttl = ttl.map(|ttl| Ttl { record: Stored { hint, ..ttl.record }, ..ttl });
+        Ok(is_unexpired)
     }
 
     /// Returns the digest of a key, if it is plain with nothing expired.

@@ -15,7 +15,11 @@ use crate::id::Cell;
 use crate::model::place::CellKind;
 
 /// Indexes of fewer cells are built on demand and not cached.
-const MIN_CACHED_CELLS: usize = 256;
+const MIN_CACHED_CELLS: usize = 8;
+/// An index of fewer cells is cheap to build again. It is cached only while it is in steady use, and all indexes take little memory.
+const SMALL_CELLS: u64 = 256;
+const SMALL_IDLE_ROUNDS: u32 = 2;
+const SMALL_CACHED_BYTES: usize = 4 * 1024 * 1024;
 /// A sorted set of this size is indexed as it grows and by the scrub, and its index is kept while it is idle.
 pub(super) const EAGER_INDEX_SCORES: u64 = 4_096;
 /// The memory limit for all indexes of one core.
@@ -101,12 +105,13 @@ impl RankEntry {
     }
 }
 
-/// The cells of one kind of a key, in order: by score, and then by name. A rank is found in O(log cells + cells /
-/// 256), by counting blocks.
+/// The cells of one kind of a key, in order: by score, and then by name. A lookup takes O(log cells).
 #[derive(Debug, Default)]
 pub(super) struct RankIndex {
     /// No block is empty.
     blocks: Vec<Vec<RankEntry>>,
+    /// The rank that follows each block. A change adds to those after it, which is one vector instruction for several hundred cells.
+    ends: Vec<u32>,
     bytes: usize,
 }
 
@@ -115,19 +120,21 @@ impl RankIndex {
         cells.sort_unstable();
         let bytes = cells.iter().map(RankEntry::bytes).sum();
         let mut blocks = Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1);
+        let mut ends = Vec::new();
         let mut cells = cells.into_iter();
         loop {
             // Half full, to leave room for inserts.
             let block: Vec<RankEntry> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
             if block.is_empty() {
-                return Self { blocks, bytes };
+                return Self { blocks, ends, bytes };
             }
+            ends.push(ends.last().unwrap_or(&0) + block.len() as u32);
             blocks.push(block);
         }
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.blocks.iter().map(|block| block.len() as u64).sum()
+        self.before_block(self.blocks.len())
     }
 
     /// Returns the block that has or would have a cell, and its position there.
@@ -140,7 +147,7 @@ impl RankIndex {
     }
 
     fn before_block(&self, at: usize) -> u64 {
-        self.blocks[..at].iter().map(|block| block.len() as u64).sum()
+        self.ends[..at].last().map_or(0, |end| u64::from(*end))
     }
 
     fn insert(&mut self, score: ScoreBits, name: &[u8]) {
@@ -151,7 +158,8 @@ impl RankIndex {
         // A cell after all others goes at the end of the last block.
         let (at, offset) = match self.blocks.len() {
             0 => {
-                self.blocks.push(Vec::with_capacity(BLOCK_CELLS));
+                self.blocks.push(Vec::new());
+                self.ends.push(0);
                 (0, 0)
             }
             blocks if at == blocks => (at - 1, self.blocks[at - 1].len()),
@@ -159,8 +167,10 @@ impl RankIndex {
         };
         let block = &mut self.blocks[at];
         block.insert(offset, entry);
+        self.ends[at..].iter_mut().for_each(|end| *end += 1);
         if block.len() > BLOCK_CELLS {
             let tail = block.split_off(BLOCK_CELLS / 2);
+            self.ends.insert(at, self.ends[at] - tail.len() as u32);
             self.blocks.insert(at + 1, tail);
         }
     }
@@ -168,8 +178,10 @@ impl RankIndex {
     fn remove(&mut self, score: ScoreBits, name: &[u8]) {
         let (at, Ok(offset)) = self.find((score, name)) else { return };
         self.bytes -= self.blocks[at].remove(offset).bytes();
+        self.ends[at..].iter_mut().for_each(|end| *end -= 1);
         if self.blocks[at].is_empty() {
             self.blocks.remove(at);
+            self.ends.remove(at);
         }
     }
 
@@ -222,31 +234,15 @@ impl RankIndex {
         from..to.max(from)
     }
 
-    /// Returns the cells at each of these ranks that exists, with their scores. O(cells / 256 + ranks log cells).
+    /// Returns the cells at each of these ranks that exists, with their scores.
     pub(super) fn at_each(&self, ranks: &[u64]) -> impl Iterator<Item = (&[u8], f64)> {
-        let mut starts = Vec::with_capacity(self.blocks.len());
-        let mut count = 0;
-        for block in &self.blocks {
-            starts.push(count);
-            count += block.len() as u64;
-        }
-        ranks.iter().filter_map(move |rank| {
-            let at = starts.partition_point(|begin| begin <= rank).checked_sub(1)?;
-            Some(self.blocks[at].get(usize::try_from(rank - starts[at]).ok()?)?.name_and_score())
-        })
+        ranks.iter().filter_map(|rank| self.at(*rank..u64::MAX).next())
     }
 
-    /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + cells / 256 + results).
+    /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + results).
     pub(super) fn at(&self, ranks: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
-        let mut skip = ranks.start;
-        let mut first = self.blocks.len();
-        for (at, block) in self.blocks.iter().enumerate() {
-            if skip < block.len() as u64 {
-                first = at;
-                break;
-            }
-            skip -= block.len() as u64;
-        }
+        let first = self.ends.partition_point(|end| u64::from(*end) <= ranks.start);
+        let skip = ranks.start - self.before_block(first);
         let from = self.blocks[first..].iter().flatten().skip(usize::try_from(skip).unwrap_or(usize::MAX));
         let wanted = usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX);
         from.take(wanted).map(RankEntry::name_and_score)
@@ -265,8 +261,10 @@ impl IndexBuilder {
         Self { kind, cells: Vec::new() }
     }
 
-    pub(super) fn add(&mut self, name: &[u8], live: &Cell) {
-        if let SortKey::At(Score(score)) = SortKey::of(self.kind, live) {
+    /// Adds a present cell, with its winning value.
+    pub(super) fn add(&mut self, name: &[u8], value: &[u8]) {
+        let sort_key = if self.kind == CellKind::Score { SortKey::of_score(value) } else { SortKey::BY_NAME };
+        if let SortKey::At(Score(score)) = sort_key {
             self.cells.push(RankEntry { score, name: name.into() });
         }
     }
@@ -346,7 +344,8 @@ impl RankIndexes {
         let index = RankIndex::of(builder.cells);
         let result = then(&index);
         let taken = self.memory_budget.0.load(Ordering::Relaxed);
-        if index.len() >= MIN_CACHED_CELLS as u64 && taken + index.bytes <= MAX_CACHED_BYTES {
+        let limit_bytes = if index.len() < SMALL_CELLS { SMALL_CACHED_BYTES } else { MAX_CACHED_BYTES };
+        if index.len() >= MIN_CACHED_CELLS as u64 && taken + index.bytes <= limit_bytes {
             self.add_bytes(index.bytes as isize);
             self.indexes_by_key
                 .entry(key.to_vec())
@@ -420,11 +419,14 @@ impl RankIndexes {
             return;
         }
         let is_over_budget = self.memory_budget.0.load(Ordering::Relaxed) > MAX_CACHED_BYTES;
+        let is_idle = |it: &CachedIndex| {
+            it.idle_rounds > if it.index.len() < SMALL_CELLS { SMALL_IDLE_ROUNDS } else { MAX_IDLE_ROUNDS }
+        };
         let mut idle = Vec::new();
         for (key, kinds) in &mut self.indexes_by_key {
             kinds.values_mut().for_each(|it| it.idle_rounds = it.idle_rounds.saturating_add(1));
             let is_large = kinds.get(&CellKind::Score).is_some_and(|it| it.index.len() >= EAGER_INDEX_SCORES);
-            if is_over_budget || !is_large && kinds.values().all(|it| it.idle_rounds > MAX_IDLE_ROUNDS) {
+            if is_over_budget || !is_large && kinds.values().all(is_idle) {
                 idle.push(key.clone());
             }
         }

@@ -40,6 +40,7 @@ impl Partition {
         kept_dots.sort_unstable();
         let seen = seen.minus(&Context::from_iter(kept_dots));
         self.add_unseen_event(txn, open, pending);
+        self.record_removed_in_key(txn, open, &seen, &resets)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         if !(self.can_remove_by_prefix(txn, Some(open))? && self.leave_only(txn, open, survivors, &change.seen)?) {
             self.remove_seen_in_key(txn, open, &change.seen)?;

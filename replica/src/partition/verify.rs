@@ -16,6 +16,7 @@ use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
 use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
+use crate::model::feed;
 use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
@@ -26,6 +27,7 @@ use crate::partition::merge::Merged;
 use crate::partition::open::{Growth, OpenKey};
 use crate::partition::rank_index::EAGER_INDEX_SCORES;
 use crate::partition::removal::CellSummary;
+use crate::partition::scrub_slices::KeyScrub;
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 
@@ -90,6 +92,8 @@ struct KeyChange {
 /// A scrub in progress, with the checksums of the keys that it has passed.
 #[derive(Clone, Debug, Default)]
 struct ScrubPass {
+    /// The large key that is being read.
+    large_key: Option<KeyScrub>,
     tree: HashTree,
     /// The storage key of the last key record that was checked.
     last_path: Option<Vec<u8>>,
@@ -193,6 +197,9 @@ impl Checksums {
         old_new_present: (bool, bool),
         growth: Growth,
     ) {
+        if let Some(large) = self.scrub.as_mut().and_then(|pass| pass.large_key.as_mut()) {
+            large.has_changed |= record::key_in(path).is_ok_and(|key| key == large.key);
+        }
         let is_scrubbed =
             self.scrub.as_ref().and_then(|pass| pass.last_path.as_deref()).is_some_and(|last| path <= last);
         let change =
@@ -280,7 +287,7 @@ impl Partition {
         Ok(report.with_restored(txn))
     }
 
-    /// Continues the scrub for about `budget_bytes`, or up to a key with more than `max_cells`.
+    /// Continues the scrub for about `budget_bytes`, or up to a slice of a key with more than `max_cells`.
     pub(crate) fn scrub(
         &mut self,
         txn: &mut Txn<'_>,
@@ -296,7 +303,9 @@ impl Partition {
             }
             let decoded = next.1.as_ref().and_then(|stored| key::unpack(stored, &self.actors).ok());
             if decoded.is_some_and(|record| record.cell_count > max_cells) {
-                report.is_at_large_key = true;
+                self.adopt_orphans(txn, Some(&next.0), &mut report)?;
+                self.scrub_large_key(txn, next, max_cells, &mut report)?;
+                report.scanned_bytes = report.scanned_bytes.max(budget_bytes);
                 break;
             }
             left -= 1;
@@ -332,15 +341,50 @@ impl Partition {
     ) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
         let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, (&path, stored.as_deref()), &key, report)?;
+        self.count_scrubbed((path, &key), digest, is_present, (bytes, cells));
+        Ok(())
+    }
+
+    /// Reads a slice of a large key. Where slices cannot vouch for the key, the report asks for a job that reads it in one state.
+    fn scrub_large_key(
+        &mut self,
+        txn: &Txn<'_>,
+        (path, stored): KeyToScrub,
+        max_cells: u64,
+        report: &mut ScrubReport,
+    ) -> Result<(), StoreError> {
+        let stored = stored.unwrap_or_default();
+        let open = self.open_record(path.clone(), &stored)?;
+        let begun = self.checksums.scrub.get_or_insert_default().large_key.take().filter(|scrub| scrub.key == open.key);
+        let mut scrub = begun.unwrap_or_else(|| KeyScrub::new(&open.key));
+        let mut summary = self.checksums.cell_summary.clone();
+        self.scrub_slice(txn, &open, &mut scrub, &mut summary, max_cells)?;
+        self.checksums.cell_summary = summary;
+
+        // The first pass trusts the record of a busy key, so that no request waits after a start.
+        let is_right = if scrub.has_changed { self.checksums.tree.is_none() } else { scrub.matches(&open.record) };
+        if scrub.next_path.is_some() {
+            self.checksums.scrub.get_or_insert_default().large_key = Some(scrub);
+        } else if scrub.is_damaged || !is_right {
+            report.is_at_large_key = true;
+        } else {
+            let cells = open.record.cell_count;
+            let bytes = (path.len() + stored.len()) as u64 + scrub.bytes_of(cells);
+            self.count_scrubbed((path, &open.key), open.record.digest, open.record.is_present(), (bytes, cells));
+        }
+        Ok(())
+    }
+
+    fn count_scrubbed(&mut self, (path, key): (Vec<u8>, &[u8]), digest: u64, is_present: bool, size: (u64, u64)) {
+        let (bytes, cells) = if key == feed::RETRACTIONS { (0, 0) } else { size };
         if let Some(pass) = &mut self.checksums.scrub {
             pass.record_bytes += bytes;
             pass.cell_count += cells;
-            pass.keys_by_namespace.update(Namespace::split(&key).0, (false, is_present));
-            pass.tree.replace(&key, 0, digest);
+            pass.keys_by_namespace.update(Namespace::split(key).0, (false, is_present));
+            pass.tree.replace(key, 0, digest);
             pass.live_keys += u64::from(is_present);
             pass.last_path = Some(path);
         }
-        Ok(())
     }
 
     /// Scrubs the keys between the last one and `upto` that have cells but have lost their key record.
@@ -420,6 +464,7 @@ impl Partition {
             record.digest = digest;
             self.close(txn, open);
         }
+
         if decodes && counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }

@@ -53,8 +53,9 @@ impl Partition {
             return Ok(then(index));
         }
         let mut builder = IndexBuilder::new(kind);
-        self.walk(txn, key, kind, Start::First, &mut |name, cell| {
-            builder.add(name, &cell.live);
+        let prefix = record::cell(self.id, key, &CellId { kind, name: Vec::new() });
+        self.walk_values(txn, &prefix, Start::First, &mut |name, values| {
+            builder.add(name, values.first().map_or(&[], |winner| winner));
             ControlFlow::Continue(())
         })?;
         Ok(self.caches.rank_indexes.borrow_mut().build(key, builder, then))
@@ -84,6 +85,7 @@ impl Partition {
         walk_records(txn, prefix, start, |name, record| {
             let visited = plain::read_cell(record, &self.actors, |single| match single.payload {
                 Payload::Value(value) => Some(visit(name, &[Cow::Borrowed(value)])),
+                Payload::Member => Some(visit(name, &[])),
                 _ => None,
             });
             visited.flatten().map_or_else(
@@ -106,7 +108,7 @@ impl Partition {
 
 /// Visits the names and records of the cells whose paths have this prefix.
 #[inline]
-fn walk_records(
+pub(super) fn walk_records(
     txn: &Txn<'_>,
     prefix: &[u8],
     start: Start<'_>,

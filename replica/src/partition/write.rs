@@ -106,7 +106,7 @@ impl Partition {
         })
     }
 
-    /// Changes one key, if it has the type of the target or does not exist. Expired entries are removed first.
+    /// Changes one key, if it has the type of the target or does not exist. Expired entries are removed first. A large value is a stub.
     pub(super) fn change_key(
         &mut self,
         txn: &mut Txn<'_>,
@@ -172,6 +172,9 @@ impl Partition {
         write: &Write,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
+        if !matches!(write, Write::Set(_) | Write::RemoveKey | Write::Put(..)) {
+            open.restore_value();
+        }
         match write {
             Write::Set(value) => self.set(txn, open, value, pending)?,
             Write::Put(CellKind::Deadline, cells) if cells.iter().all(|(name, _)| name.0.is_empty()) => {
@@ -390,7 +393,9 @@ impl Partition {
         }
         let mut seen = self.meta.clock.clone();
         seen.union(&open.record.residual);
+        self.remove_plain_cells(txn, open, &seen, true)?;
         let resets = self.observe_cells(txn, open, put, &mut seen)?;
+        self.record_removed_in_key(txn, open, &seen, &resets)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         self.remove_seen_in_key(txn, open, &change.seen)?;
         self.add_to_clock(txn, change.dot, change.place.borrowed());
@@ -512,6 +517,11 @@ impl Partition {
         seen: Context,
         pending: &mut PendingWrite,
     ) {
+        // A tally replaces only its own predecessor.
+        if self.removed.is_recording && !matches!(content, Some(Content::Tally(_))) {
+            let marks = content.as_ref().map_or(&[][..], Content::seen);
+            self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, &seen, marks);
+        }
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
         if let Some(entry) = &mut entry {
             self.caches.watches.note_write(&cell.id, &cell.state.live, &entry.content);

@@ -109,6 +109,10 @@ pub(crate) struct Table {
     /// Records that the transaction keeps rewriting. They are logged once, when it ends.
     deferred_paths: BTreeSet<Vec<u8>>,
     undo: Undo,
+    /// See [`Core::log_splices`](crate::Core::log_splices).
+    pub(crate) logs_splices: bool,
+    /// The number of records that transactions have read or edited.
+    pub(crate) visited_records: std::cell::Cell<u64>,
 }
 
 #[inline]
@@ -141,6 +145,8 @@ impl Table {
             events: (Vec::new(), 0),
             deferred_paths: BTreeSet::new(),
             undo: Undo::default(),
+            logs_splices: false,
+            visited_records: 0.into(),
         }
     }
 
@@ -267,6 +273,7 @@ impl Table {
         let mut fork = Self {
             stored_checkpoint: self.stored_checkpoint,
             is_store_empty: self.is_store_empty,
+            logs_splices: self.logs_splices,
             ..Self::new(ids.iter().copied())
         };
         for number in ids.iter().map(|id| usize::from(id.number())) {

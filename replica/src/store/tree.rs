@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, WRITTEN};
+pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
 
 /// The paths from the first up to, and not including, the second. `None` is the end of the table.
 pub(super) type Span<'p> = (&'p [u8], Option<&'p [u8]>);
@@ -105,6 +105,15 @@ impl Tree {
     #[inline]
     pub(super) fn get(&self, path: &[u8]) -> Lookup<'_> {
         self.find(path).0
+    }
+
+    /// Returns the path and the value of a large record, in one buffer.
+    pub(super) fn shared(&self, path: &[u8]) -> Option<Arc<Vec<u8>>> {
+        let mut node = self.root.as_deref()?;
+        while !node.is_leaf() {
+            node = &node.children[node.child_of(path)];
+        }
+        node.shared_record(node.search(path).ok()?)
     }
 
     /// As [`Tree::get`], with a hint for an edit.

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
@@ -10,6 +11,7 @@ use crate::id::PartitionId;
 use crate::store::table::{Logging, Mark};
 use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, span_end};
 use crate::store::{Store, Table, Visit, scan};
+use crate::wal::splice::Splices;
 
 /// The records of one or more cores. A transaction that edits must end with [`Txn::commit`] or [`Txn::abort`].
 pub(crate) struct Txn<'s> {
@@ -97,6 +99,9 @@ impl<'s> Txn<'s> {
     #[inline]
     fn spend(&self) {
         self.records_left.set(self.records_left.get().saturating_sub(1));
+        if cfg!(debug_assertions) {
+            self.table.borrow().visited_records.update(|count| count + 1);
+        }
     }
 
     /// The size of the records that it has put. One that it keeps rewriting counts about twice.
@@ -108,7 +113,7 @@ impl<'s> Txn<'s> {
         self.read(path, |record| record.map(<[u8]>::to_vec))
     }
 
-    /// Passes a record to `read`, which must not use the transaction.
+    /// Passes a record to `read`, which must not use the transaction, except for [`Txn::shared`].
     #[inline]
     pub(crate) fn read<R>(&self, path: &[u8], read: impl FnOnce(Option<&[u8]>) -> R) -> Result<R, StoreError> {
         Ok(self.find(path, read)?.0)
@@ -158,6 +163,17 @@ impl<'s> Txn<'s> {
     fn edit(&mut self, place: (&[u8], Hint), value: Option<&[u8]>, logging: Logging) {
         self.spend();
         self.put_bytes += self.table_of(place.0).borrow_mut().edit(place, value, logging);
+    }
+
+    /// Returns the path and the value of a large record in one buffer, if the table has it.
+    pub(crate) fn shared(&self, path: &[u8]) -> Option<Arc<Vec<u8>>> {
+        self.table_of(path).borrow().records(path).tree.shared(path)
+    }
+
+    /// Changes parts of a [shared](Txn::shared) record. It is copied unless that buffer has been dropped.
+    pub(crate) fn splice(&mut self, path: &[u8], splices: &Splices) {
+        self.spend();
+        self.put_bytes += self.table_of(path).borrow_mut().splice(path, splices);
     }
 
     /// Puts a record, or with `None` removes it.

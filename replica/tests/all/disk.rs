@@ -40,6 +40,7 @@ impl Disk {
         if !self.takes_batches {
             core.use_wal(&self.store).expect("the store reads");
             core.set_table_limit(TABLE_BYTES);
+            core.log_splices();
         }
         core
     }

@@ -2,7 +2,7 @@
 //! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, feeds, job queues,
 //! and large keys. It is one run on one machine.
 //!
-//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind,
+//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind, conda-forge's valkey-server,
 //! and takes about half an hour in full. Both servers run with the same durability: `appendfsync everysec` against
 //! `--durability interval`, and `appendfsync always` against `--durability always`.
 //!
@@ -10,6 +10,7 @@
 //! a peer measured in the same run. A constant is printed as a target, with `met` or `missed` in the last column.
 //! `BARS_PROGRAM` names another build of `dotted` to measure.
 
+mod applications;
 mod cluster;
 mod costs;
 mod documents;
@@ -61,6 +62,7 @@ fn main() {
         growing_set(port, one.0.id());
     }
     memory::run(&chosen, &scratch.path().join("memory"));
+    applications::run(&chosen, &scratch.path().join("applications"));
     jobs::run(&chosen, &scratch.path().join("jobs"));
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));

@@ -17,10 +17,19 @@ impl Drop for Server {
 }
 
 pub(crate) fn redis(directory: &Path, promise: &str, port: u16) -> Server {
+    peer("redis-server", directory, promise, port)
+}
+
+/// Starts Redis or Valkey.
+pub(crate) fn peer(program: &str, directory: &Path, promise: &str, port: u16) -> Server {
     std::fs::create_dir_all(directory).expect("a directory");
-    let mut command = Command::new("redis-server");
+    let mut command = Command::new(program);
     command.args(["--port", &port.to_string(), "--appendonly", "yes", "--appendfsync", promise, "--save", "", "--dir"]);
-    let server = command.arg(directory).stdout(Stdio::null()).spawn().expect("redis-server is installed");
+    let server = command
+        .arg(directory)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap_or_else(|why| panic!("cannot start {program}: {why}"));
     wait_for(port, "\nloading:0");
     Server(server)
 }

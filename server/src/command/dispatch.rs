@@ -3,6 +3,7 @@
 use std::sync::{Arc, Once};
 
 use replica::Keys;
+use replica::{Operation, Read};
 
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
@@ -12,7 +13,9 @@ use crate::command::execute::execute_resolved;
 use crate::command::limits::check_name;
 use crate::command::monitoring::{self, is_denied_to_monitor};
 use crate::command::reach::reads_other_slots;
-use crate::command::requests::{RequestOptions, call_across, call_resolved, forward_read, stored_names};
+use crate::command::requests::{
+    RequestOptions, call_across, call_resolved, forward_read, read_call, request, stored_names,
+};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
 use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects};
@@ -202,7 +205,8 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     let are_together = node.slots.are_together_in(session.database, keys.iter().copied());
     let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, session.database, node));
     let is_one_round = matches!(command.handler, Handler::OnKeys(_)) && !command.has(Flags::IN_TURN);
-    if !is_cross_slot && !is_one_round {
+    let is_read = command.has(Flags::READ_ONLY) && !keys.is_empty() && command.keys != KeySpec::Inner;
+    if !is_cross_slot && !is_one_round && !is_read {
         return None;
     }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
@@ -221,6 +225,10 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
         true => encode_command(arguments),
         false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
     };
+    if !is_cross_slot && !is_one_round {
+        // A later command must not pass between its rounds.
+        return Some(read_call(vec![request(session, node, keys[0], Operation::Read(Read::Call(call())))]));
+    }
     let names = || stored_names(&keys, session.database);
     is_cross_slot.then(|| call_across(&names(), call(), may_write, &RequestOptions::of(session), node))
 }
@@ -244,8 +252,34 @@ pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand>
         registry::find(arguments.get(0)).filter(|it| !matches!(it.keys, KeySpec::Inner | KeySpec::Scripted))?;
     Some(SimpleCommand {
         writes: command.has(Flags::WRITE),
-        is_in_turn: command.has(Flags::IN_TURN.and(Flags::PUBLISHES)),
+        is_in_turn: command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) && !is_one_stream_read(command, arguments),
     })
+}
+
+/// Returns whether a command reads one stream without blocking, which is one request.
+fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
+    command.group == "stream"
+        && command.has(Flags::BLOCKING)
+        && command.has(Flags::WRITE)
+        && !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK"))
+        && command.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
+}
+
+/// Returns the keys of a session's transaction, if `EXEC` sends it as one request that needs no earlier reply.
+pub(crate) fn keys_of_one_request<'s>(session: &'s Session, node: &Node) -> Option<KeyList<'s>> {
+    // A `WATCH` in flight shares the list.
+    if session.watched.count() > 0 || std::rc::Rc::strong_count(&session.watched) > 1 {
+        return None;
+    }
+    let mut keys = KeyList::new();
+    for words in &session.transaction.as_ref()?.commands {
+        let command = registry::find(&words.first()?.0)?;
+        if has_several_keys(command) || command.keys != ONE_KEY || command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) {
+            return None;
+        }
+        keys.push(&words.get(1)?.0);
+    }
+    (!keys.is_empty() && node.slots.are_together_in(session.database, keys.iter().copied())).then_some(keys)
 }
 
 /// Returns whether the command must wait until the connection's earlier commands are answered.

@@ -43,7 +43,8 @@ pub(super) fn execute_command(
 
 /// Returns a session for a command that is part of a call.
 pub(super) fn session_of_call(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Session {
-    let session = Session { database: keys.namespace().unwrap_or_default(), ..Session::without_connection() };
+    let session =
+        Session { database: keys.namespace().unwrap_or_default(), is_in_call: true, ..Session::without_connection() };
     match arguments.restricted_user() {
         Some(caller) => Session { user: Arc::clone(caller), ..session },
         None => session,

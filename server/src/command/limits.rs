@@ -43,13 +43,17 @@ pub(crate) fn check_member(node: &Node, member: &[u8]) -> Result<(), Reply> {
 }
 
 pub(crate) fn check_value(node: &Node, value: &[u8]) -> Result<(), Reply> {
+    check_value_len(node, value.len())
+}
+
+#[inline]
+pub(crate) fn check_value_len(node: &Node, len: usize) -> Result<(), Reply> {
     let limit = node.config.max_value_bytes.get();
-    if value.len() as u64 <= limit {
+    if len as u64 <= limit {
         return Ok(());
     }
     Err(Reply::error(format!(
-        "ERR a value of {} bytes is over the limit of {limit} (CONFIG SET max-value-bytes changes it)",
-        value.len()
+        "ERR a value of {len} bytes is over the limit of {limit} (CONFIG SET max-value-bytes changes it)"
     )))
 }
 

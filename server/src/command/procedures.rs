@@ -15,7 +15,7 @@ use replica::{
 
 use crate::acl::{Rights, User};
 use crate::clients::notifications::Notifications;
-use crate::command::data::{key_pages, renames, sorted, stores, streams};
+use crate::command::data::{geo, key_pages, renames, sorted, stores, streams};
 use crate::command::execute::execute_command;
 use crate::command::map_reduce::{self, Job};
 use crate::command::{events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
@@ -211,6 +211,9 @@ fn execute(
         }
         Call::Transfer(call) => within(None, keys, |keys| slot_moves::calls::execute(&call.0, keys, node)),
         Call::Snapshot(call) => snapshot_calls::execute(&call.0, keys, node),
+        Call::Nearby(key, query) => {
+            geo::nearby::execute(&key.0, &query.0, keys).or_else(|refused| refused.into_reply(node))
+        }
         Call::Requests(..) => Err(Failure::NotUnderstood),
     }
 }

@@ -32,7 +32,8 @@ use crate::resp::Reply;
 
 pub(super) use one_slot::OneSlotCall;
 pub(super) use reads::{
-    forward_read, names_if_missed, notify_misses, read, read_at_once, read_first, read_kind, read_then, read_value,
+    count_read, forward_read, names_if_missed, notify_misses, read, read_at_once, read_first, read_kind, read_on_keys,
+    read_slice, read_then, read_value,
 };
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
@@ -81,6 +82,11 @@ pub(super) fn ask(requests: Vec<Request>, then: impl FnOnce(Vec<Answer>, &Arc<No
 /// Like [`ask`], but replies with the first failure among the answers, if there is one.
 pub(super) fn try_ask(requests: Vec<Request>, then: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Step + 'static) -> Step {
     ask(requests, move |answers, node| first_refusal(&answers, node).map_or_else(|| then(answers, node), Step::Reply))
+}
+
+/// Sends reads, and replies as the last does, which is a call.
+pub(super) fn read_call(reads: Vec<Request>) -> Step {
+    try_ask(reads, |answers, _| call::decode_reply(found_in(&answers).last().map_or(&[], |found| &found.said.0)).into())
 }
 
 /// Iterates over the answers to reads.

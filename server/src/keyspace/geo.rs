@@ -2,6 +2,8 @@
 //! integer below 2^52, which a double holds exactly. (A geohash is Morton order on the plate carrée; the latitude range
 //! is that of Web Mercator.)
 
+use std::ops::Range;
+
 /// The Earth's radius that Redis uses, in metres.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// The bits per coordinate.
@@ -44,7 +46,7 @@ impl Span {
 }
 
 /// A location, in degrees.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Place {
     /// East of Greenwich.
     pub longitude: f64,
@@ -105,7 +107,7 @@ impl Place {
 }
 
 /// A search area around a location.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum Area {
     /// A circle, by its radius in metres.
     Circle(f64),
@@ -114,6 +116,47 @@ pub enum Area {
 }
 
 impl Area {
+    /// Returns disjoint ranges of scores, in order, that contain every location of the area.
+    pub(crate) fn score_ranges(self, center: Place) -> Vec<Range<u64>> {
+        const CELLS: i64 = 1 << BITS;
+        let (half_width_m, half_height_m) = match self {
+            Area::Circle(radius_m) => (radius_m, radius_m),
+            Area::Box(width_m, height_m) => (width_m / 2.0, height_m / 2.0),
+        };
+        let half_height = (half_height_m / EARTH_RADIUS_M).to_degrees();
+        // By the haversine formula, at the latitude where a degree of longitude is shortest.
+        let least_cosine = (center.latitude.abs() + half_height).min(LATITUDES.max).to_radians().cos();
+        let half_angle = (half_width_m / EARTH_RADIUS_M / 2.0).min(std::f64::consts::FRAC_PI_2);
+        let half_width = 2.0 * (half_angle.sin() / least_cosine).min(1.0).asin().to_degrees();
+
+        // One cell more on each side makes up for rounding.
+        let cells = |span: Span, at: f64, half: f64| {
+            let reach = span.cell(span.min + half.min(span.max - span.min)).cast_signed() + 2;
+            [-reach, reach].map(|step| span.cell(at).cast_signed().min(CELLS) + step)
+        };
+        let [west, east] = cells(LONGITUDES, center.longitude, half_width);
+        let [south, north] = cells(LATITUDES, center.latitude, half_height).map(|cell| cell.clamp(0, CELLS - 1));
+        // Up to five squares in each direction cover them, and each square is one range.
+        let shift = ((east - west).max(north - south).ilog2() - 1).min(BITS);
+        let mut starts = Vec::new();
+        for column in west >> shift..=east >> shift {
+            let longitude = spread((column << shift).rem_euclid(CELLS) as u64);
+            starts.extend((south >> shift..=north >> shift).map(|row| longitude << 1 | spread((row << shift) as u64)));
+        }
+        starts.sort_unstable();
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        for start in starts {
+            let end = start + (1 << (2 * shift));
+            match ranges.last_mut().filter(|last| last.end >= start) {
+                Some(last) => last.end = end,
+                None => ranges.push(start..end),
+            }
+        }
+        // The greatest longitude and latitude fall beyond the last cell.
+        ranges.push(1 << (2 * BITS)..u64::MAX);
+        ranges
+    }
+
     /// Returns a location's distance from the centre, if it is inside the area.
     #[must_use]
     pub fn distance_m(self, center: Place, to: Place) -> Option<f64> {
@@ -129,14 +172,24 @@ impl Area {
     }
 }
 
+/// Masks of every other group of 1, 2, 4 and up to 32 bits.
+const GROUPS: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0xffff_ffff,
+];
+
 /// Puts a zero before each of the lower 32 bits.
 fn spread(bits: u64) -> u64 {
-    (0..32).fold(0, |all, at| all | (bits >> at & 1) << (2 * at))
+    (0..5).rev().fold(bits & GROUPS[5], |bits, step| (bits | bits << (1 << step)) & GROUPS[step])
 }
 
 /// Packs the even-numbered bits.
 fn even_bits(bits: u64) -> u64 {
-    (0..32).fold(0, |all, at| all | (bits >> (2 * at) & 1) << at)
+    (0..5).fold(bits & GROUPS[0], |bits, step| (bits | bits >> (1 << step)) & GROUPS[step + 1])
 }
 
 #[cfg(test)]
@@ -144,6 +197,44 @@ mod tests {
     use super::*;
 
     /// Palermo and Catania, as Redis' documentation has them.
+    #[test]
+    fn score_ranges_contain_every_location_of_their_area() {
+        let rng = &mut fastrand::Rng::with_seed(1);
+        let mut hits = 0;
+        for _ in 0..2_000 {
+            let mut near = |at: f64, degrees: f64| at + (2.0 * rng.f64() - 1.0) * degrees;
+            // Many centres are on the date line, or at the last latitude.
+            let center = Place {
+                longitude: near(0.0, 250.0).clamp(-180.0, 180.0),
+                latitude: near(0.0, 100.0).clamp(LATITUDES.min, LATITUDES.max),
+            };
+            let metres = 10_f64.powf(near(4.0, 4.0));
+            for area in [Area::Circle(metres), Area::Box(near(metres, metres), near(metres, metres))] {
+                let ranges = area.score_ranges(center);
+                assert!(ranges.len() <= 26 && ranges.is_sorted_by(|one, next| one.end <= next.start));
+                for _ in 0..30 {
+                    let degrees = metres / 100_000.0;
+                    let longitude = (near(center.longitude, degrees / center.latitude.to_radians().cos()) + 180.0)
+                        .rem_euclid(360.0)
+                        - 180.0;
+                    let score = Place {
+                        longitude,
+                        latitude: near(center.latitude, degrees).clamp(LATITUDES.min, LATITUDES.max),
+                    }
+                    .score();
+                    if area.distance_m(center, Place::of_score(score as f64)).is_some() {
+                        hits += 1;
+                        assert!(
+                            ranges.iter().any(|range| range.contains(&score)),
+                            "{area:?} around {center:?}: {score}"
+                        );
+                    }
+                }
+            }
+        }
+        assert!(hits > 20_000, "{hits}");
+    }
+
     #[test]
     fn scores_geohashes_and_distances_match_redis() {
         let palermo = Place::new(13.361389, 38.115556).expect("a place");

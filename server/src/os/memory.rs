@@ -11,6 +11,10 @@ const ASSUMED_BYTES: u64 = 1 << 30;
 #[doc(hidden)]
 pub static SET_ALLOCATOR_FRUGAL: OnceLock<fn(bool)> = OnceLock::new();
 
+/// The program's way to prepare its allocator for a worker's thread.
+#[doc(hidden)]
+pub static ON_WORKER_START: OnceLock<fn()> = OnceLock::new();
+
 /// Makes the process keep no free memory, which costs some speed, or ends that.
 pub(crate) fn set_frugal(is_frugal: bool) {
     static IS_FRUGAL: AtomicBool = AtomicBool::new(false);

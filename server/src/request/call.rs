@@ -75,6 +75,8 @@ pub enum Call {
     Transfer(ByteString),
     /// An encoded call on a snapshot. It needs `Capabilities::SNAPSHOTS`.
     Snapshot(ByteString),
+    /// An encoded search by place in a key. It needs `Capabilities::PATCHES`.
+    Nearby(ByteString, ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].

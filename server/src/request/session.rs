@@ -74,6 +74,8 @@ pub struct Session {
     pub(crate) watches_in_term: bool,
     /// Whether the current command's key was empty when the command had its turn behind the blocked clients.
     pub(crate) has_found_key_empty: bool,
+    /// Whether it is that of a command inside a call.
+    pub(crate) is_in_call: bool,
     /// Whether its subscriptions have changed, and the other nodes must know that before it does.
     pub(crate) has_new_subscriptions: bool,
     /// Its `DOT.SNAPSHOT`, which is set once that has opened.
@@ -284,6 +286,7 @@ impl Session {
             touches_keys: true,
             watches_in_term: false,
             has_found_key_empty: false,
+            is_in_call: false,
             has_new_subscriptions: false,
             snapshot: None,
             stats_index: None,

@@ -48,6 +48,14 @@ pub(crate) fn string(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>,
     value(keys, key, CellKind::Value, b"")
 }
 
+/// Passes the value of a string to `read`, without copying a large one.
+pub(crate) fn with_string<R>(keys: &Keys<'_, '_>, key: &[u8], read: impl Fn(Option<&[u8]>) -> R) -> Result<R, Refused> {
+    match keys.with_large_string(key, |value| read(Some(value)))? {
+        Some(result) => Ok(result),
+        None => Ok(read(string(keys, key)?.as_deref())),
+    }
+}
+
 /// Returns the number of cells of a collection, and fails with `WRONGTYPE` if the key exists with another type.
 pub(crate) fn size(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind) -> Result<u64, Refused> {
     match keys.size(key)? {

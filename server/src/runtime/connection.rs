@@ -513,11 +513,18 @@ impl Connection {
     /// Decides whether a command of `len` bytes must run alone.
     fn decide_order(&self, arguments: &Arguments<'_>, len: usize) {
         self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
-        let simple = dispatch::simple_command(arguments);
+        let mut simple = dispatch::simple_command(arguments);
+        let is_exec = self.session.transaction.is_some() && !self.node.is_standalone() && arguments.is(0, "EXEC");
+        let queued_keys = if is_exec { dispatch::keys_of_one_request(&self.session, &self.node) } else { None };
+        if queued_keys.is_some() {
+            simple = Some(dispatch::SimpleCommand { writes: true, is_in_turn: false });
+        }
+        let len =
+            len + self.session.transaction.as_ref().filter(|_| is_exec).map_or(0, |transaction| transaction.bytes);
         let may_overtake = match self.node.is_standalone() {
             true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(arguments, &self.node),
             false if simple.is_some_and(|it| !it.writes) && self.outbox.in_flight() > 0 => false,
-            false => self.outbox.is_reading(|| dispatch::written_keys(arguments)),
+            false => self.outbox.is_reading(|| queued_keys.or_else(|| dispatch::written_keys(arguments))),
         };
         // A script may have to gather its keys and start again, which it cannot once it is overtaken.
         let may_gather = simple.is_none() && self.new_script(arguments).is_some();
@@ -599,6 +606,11 @@ impl Connection {
         self.session.delay = waited.map(|waited| (waited, self.worker.crowd().expected()));
         let is_first = self.outbox.in_flight() == 0;
         self.direct.is_first.set(is_first);
+        // `EXEC` takes the transaction, on which its order depends.
+        let decides_early = is_first && self.session.transaction.is_some() && !self.node.is_standalone();
+        if decides_early {
+            self.decide_order(&arguments, len);
+        }
         let step = dispatch::begin(&arguments, &mut self.session, &self.node);
         let effect = self.direct.take_effect();
         let is_heard = self.session.replies.end();
@@ -622,7 +634,7 @@ impl Connection {
                 }
             }
             step => {
-                if is_first {
+                if is_first && !decides_early {
                     self.decide_order(&arguments, len);
                 }
                 let in_flight = InFlight { family, stats_index, is_heard, ..self.begin(at, slow_log_text(&arguments)) };

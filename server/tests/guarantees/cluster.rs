@@ -54,7 +54,7 @@ static PLACEMENTS: Mutex<BTreeMap<usize, View>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
     /// Handlers take their settings from a node. Its own workers stay idle.
-    static NODE: Arc<Node> = {
+    pub static NODE: Arc<Node> = {
         let flags = ["dotted", "--in-memory", "--one-slot", "--workers", "1", "--listen", "127.0.0.1:0"];
         let matches = ServeOptions::augment_args(clap::Command::new("dotted")).get_matches_from(flags);
         Node::start(ServeOptions::from_arg_matches(&matches).unwrap()).unwrap().node
@@ -63,7 +63,12 @@ thread_local! {
     static VIEWS: RefCell<Views> = RefCell::default();
 }
 
-fn id(number: usize) -> NodeId {
+/// Returns the first of some unused incarnations. The node's caches outlive a cluster, and rely on dots that never repeat.
+pub fn new_incarnation(count: u32) -> Incarnation {
+    Incarnation(NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + count))
+}
+
+pub fn id(number: usize) -> NodeId {
     NodeId(uuid::Uuid::from_u128((number as u128 + 1) << 64 | 7))
 }
 
@@ -83,7 +88,7 @@ fn placement(size: usize) -> View {
     PLACEMENTS.lock().unwrap().entry(size).or_insert_with(make).clone()
 }
 
-fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> {
+pub fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> {
     let make = || {
         let mut view = placement(size);
         view.me = me;
@@ -182,10 +187,9 @@ impl Cluster {
         let spare =
             PartitionId::all().find(|it| *it != partition && whole.replicas(*it) == whole.replicas(partition)).unwrap();
         let ids = all.iter().filter(|id| !owners.contains(id)).chain(&owners);
-        // The node's caches outlive a cluster, and rely on dots that never repeat.
-        let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + Self::MAX_RESTARTS as u32 + 1);
+        let first_run = new_incarnation(Self::MAX_RESTARTS as u32 + 1);
         let replica = |(id, skew_ms): (&NodeId, &u64)| {
-            let actor = Actor { node: *id, incarnation: Incarnation(first_run) };
+            let actor = Actor { node: *id, incarnation: first_run };
             let mut disk = if paths.log { Disk::default() } else { Disk::for_batches() };
             Replica {
                 actor,
@@ -457,12 +461,14 @@ impl Cluster {
         | Message::DeltaWritten(.., changes)
         | Message::Relay(.., changes) = message
             && changes.iter().all(|change| change.dot.actor == self.replicas[node].actor)
-            && self.batches.iter().all(|batch| batch.changes != *changes)
+            && let changes = Vec::from_iter(changes.iter().filter(|change| !is_retraction(change)).cloned())
+            && !changes.is_empty()
+            && self.batches.iter().all(|batch| batch.changes != changes)
         {
             let is_sweep =
                 matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
             let (wall_ms, now_ms) = (self.wall_ms(node), self.now_ms);
-            self.batches.push(Batch { node, wall_ms, now_ms, changes: changes.clone(), is_sweep });
+            self.batches.push(Batch { node, wall_ms, now_ms, changes, is_sweep });
         }
     }
 
@@ -595,8 +601,15 @@ fn is_replication(message: &Message) -> bool {
     matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
-fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {
-    disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)))
+fn is_retraction(change: &Change) -> bool {
+    change.place.key().is_some_and(|key| key.ends_with(b"\xff\0removed"))
+}
+
+pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {
+    let mut core = disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)));
+    core.set_moves_keys(true);
+    core.send_patches(true);
+    core
 }
 
 /// A reply without its nesting. Of an error only the code is kept.

@@ -12,6 +12,7 @@ mod cluster;
 mod disk;
 mod documents;
 mod generate;
+mod growth;
 mod moves;
 mod network;
 mod paths;
@@ -34,6 +35,32 @@ fn in_parallel<F: Send>(seeds: Range<u64>, limit: usize, failure: impl Fn(u64) -
         };
         (0..threads).map(check).collect::<Vec<_>>().into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     })
+}
+
+#[test]
+fn owner_that_lacks_a_patched_value_pulls_it_and_acknowledges() {
+    let mut cluster = Cluster::new(&[0; 3], 1);
+    cluster.advance(3_000);
+    // No node notices that the last one misses this.
+    cluster.isolated = vec![2];
+    cluster.run(0, "SETRANGE k 5000 a");
+    cluster.isolated.clear();
+    let began_ms = cluster.now_ms();
+    assert_eq!(cluster.run(0, "DOT.WITH W 3 APPEND k b").reply, ["5002"]);
+    assert_eq!(cluster.now_ms(), began_ms);
+    assert!(cluster.has_converged());
+}
+
+/// A large string is changed in place, and only the change is logged and sent.
+#[test]
+fn large_strings_reply_as_the_specification_says() {
+    moves::check(200, |line, _, rng| {
+        let Line::Run { node, .. } = line else { return vec![line] };
+        let key = format!("{{t}}s{}", rng.u8(..2));
+        let added = "x".repeat([1, 2, 3, 1_100][rng.usize(..4)]);
+        let append = Line::Run { node, command: format!("APPEND {key} {}{added}", rng.u8(..)), reply: None };
+        if rng.bool() { vec![line, append] } else { vec![line] }
+    });
 }
 
 #[test]

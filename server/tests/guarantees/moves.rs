@@ -85,6 +85,11 @@ impl Leg<'_> {
         }
         let server = Arc::clone(&self.cluster.borrow().node);
         Mover::new(&server, Sender(self, 0)).repair(self.target, |_| true).now_or_never().unwrap().unwrap();
+        Mover::new(&server, Sender(self, 0))
+            .end_retractions(self.target, |_| true, |_| true)
+            .now_or_never()
+            .unwrap()
+            .unwrap();
         let left = self.cluster.borrow_mut().ask(0, Request::new(self.source, "", Operation::Count));
         assert!(matches!(left, Answer::Count(0, _)), "{left:?}");
     }
@@ -98,7 +103,7 @@ pub fn there_and_back(cluster: &mut Cluster, seed: u64) {
 }
 
 /// Checks generated scenarios whose lines `edit` has replaced, given the nodes that are cut off.
-fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + Sync) {
+pub fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + Sync) {
     let failures = in_parallel(seeds::range(seeds), 3, |seed| {
         let mut scenario = generate::scenario(seed);
         let mut rng = Rng::with_seed(seed);
@@ -138,17 +143,10 @@ fn failed_and_overtaken_transfers_change_no_reply() {
     });
 }
 
-/// A move counts as a write of what it takes along, so the removals of a node that misses it are left out.
 #[test]
-fn what_a_node_adds_while_it_misses_a_move_arrives_once() {
-    const ADDING: [&str; 8] = ["INCR", "DECR", "HINCRBY", "ZINCRBY", "SADD", "RPUSH", "LPUSH", "XADD"];
-    check(150, |line, cut, rng| match &line {
+fn writes_of_a_node_that_misses_a_move_arrive_once() {
+    check(150, |line, _, rng| match &line {
         _ if has_ttl(&line) => Vec::new(),
-        Line::Run { node, command, .. }
-            if cut.contains(node) && !ADDING.iter().any(|name| command.starts_with(name)) =>
-        {
-            Vec::new()
-        }
         Line::Evict(..) => Vec::new(),
         Line::Heal => vec![Line::Move(rng.u64(..2) * rng.u64(..1_000))],
         _ => vec![line],
@@ -186,9 +184,12 @@ fn every_kind_of_value_gets_the_ttl_of_a_node_that_misses_its_move() {
         ("h0", "HINCRBY {t}# p 1", of_field),
     ] {
         let [short, long] = ["1900000000000", "1900000000009"].map(|ms| expire.replace('@', ms));
-        for (before, late, expected) in
-            [(read, &*long, "1900000000009"), (&short, &long, "1900000000009"), (&short, persist, "-1")]
-        {
+        for (before, late, expected) in [
+            (read, &*long, "1900000000009"),
+            (&short, &long, "1900000000009"),
+            (&long, &short, "1900000000000"),
+            (&short, persist, "-1"),
+        ] {
             let text = format!("== late 3\na: {write}\na: {before}\ncut c\nc: {late}\nmove 0\na: {read} => {expected}");
             let scenario = Scenario::parse(&text.replace('#', key));
             scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));

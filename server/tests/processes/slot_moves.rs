@@ -185,6 +185,38 @@ fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
+fn removals_of_a_node_that_misses_two_moves_follow_after_its_restart() {
+    let mut cluster = Restartable::start(&["--faults"]);
+    let [mut a, mut b, _] = cluster.nodes.each_ref().map(Process::client);
+    let each = |command: &str| (0..12).map(|n| command.replace('#', &n.to_string())).collect::<Vec<_>>().join("; ");
+    a.run_all(&each("SET k:early:# v; SET k:gone:# v; RPUSH k:jobs:# 1 2; INCRBY k:n:# 5"));
+    until_synced(&cluster.nodes.each_ref());
+    let early: Vec<_> = (0..12).map(|n| (format!("k:early:{n}"), cluster.nodes[0].client())).collect();
+    // It executes some of these before it notices the netsplit.
+    a.run("DOT.FAULT CUT a");
+    let deleted: Vec<String> = std::thread::scope(|scope| {
+        let delete = |(key, mut client): (String, Client)| {
+            scope.spawn(move || (client.run(&format!("DEL {key}")) == "1").then_some(key))
+        };
+        Vec::from_iter(early.into_iter().map(delete)).into_iter().filter_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(!deleted.is_empty());
+    cut_off(&cluster.nodes[0], "a", &cluster.nodes[1]);
+    assert_eq!(a.run_all(&each("DEL k:gone:#; LPOP k:jobs:#; DEL k:n:#")), each("1; 1; 1"));
+    cluster.stop(0);
+    b.run_all(&each("INCRBY k:n:# 10"));
+    assert_eq!(b.run_all("DOT.SLOTS GATHER PREFIX k:; DOT.SLOTS GATHER ALL"), "OK; OK");
+    cluster.resume(0);
+    b.until(&format!("EXISTS {}", deleted.join(" ")), |count| count == "0");
+    for n in 0..12 {
+        b.until(&format!("EXISTS k:gone:{n}"), |count| count == "0");
+        b.until(&format!("LRANGE k:jobs:{n} 0 -1"), |jobs| jobs == "2");
+        b.until(&format!("GET k:n:{n}"), |count| count == "10");
+    }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
 fn late_increment_expires_with_its_counter() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());

@@ -42,8 +42,12 @@ pub enum Label<A> {
     FieldTtl(Option<u64>),
     /// A value that a coordinator wrote in this term. It never shows beside a value of a later term.
     Term(u64),
-    /// A number that stands for the increments of a counter without a base value. A TTL that is set for one is set for the other.
-    Total,
+    /// An [`Addend`](Label::Addend) that is a copy of the run of increments with this id. Of several, only the most complete counts.
+    Run(u64),
+    /// The counter of the last increment in a [`Run`](Label::Run).
+    RunEnd(u64),
+    /// In a message between replicas: the changes to the value that this one replaces. It is never stored.
+    Patch,
 }
 
 const TAGS: u64 = 16;
@@ -64,8 +68,10 @@ impl<A: Actor> Label<A> {
             Label::Addend => (4, own, 0),
             Label::ValueTtl(value) => (5, value, 0),
             Label::Origin(value) => (9, value, 0),
-            Label::Total => (12, own, 0),
+            Label::Run(id) => (13, own, i64::try_from(*id).unwrap_or(i64::MAX)),
+            Label::RunEnd(counter) => (14, own, i64::try_from(*counter).unwrap_or(i64::MAX)),
             Label::KeyTtl => (6, own, 0),
+            Label::Patch => (15, own, 0),
             Label::KeptTtl => (7, own, 0),
             Label::Term(term) => (11, own, i64::try_from(*term).unwrap_or(i64::MAX)),
             Label::FieldTtl(ms) => (10, own, ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX).max(1))),
@@ -89,8 +95,10 @@ impl<A: Actor> Label<A> {
                 2 => Label::Greatest,
                 3 => Label::Least,
                 4 => Label::Addend,
-                12 => Label::Total,
+                13 => Label::Run(u64::try_from(mark.total.whole()).ok()?),
+                14 => Label::RunEnd(u64::try_from(mark.total.whole()).ok()?),
                 6 => Label::KeyTtl,
+                15 => Label::Patch,
                 7 => Label::KeptTtl,
                 11 => Label::Term(u64::try_from(mark.total.whole()).ok()?),
                 8 => Label::Expired(Hlc(u64::try_from(mark.total.whole()).ok()?)),
@@ -109,6 +117,12 @@ impl<A: Actor> Label<A> {
     /// Returns the number in the entry's [`Label::Term`], if it has one.
     pub fn term(dot: &Dot<A>, entry: &Entry<A>) -> Option<u64> {
         Self::all(dot, entry).find_map(|label| if let Label::Term(term) = label { Some(term) } else { None })
+    }
+
+    /// Returns the numbers in the entry's [`Label::Run`] and [`Label::RunEnd`], if it has those.
+    pub fn run(dot: &Dot<A>, entry: &Entry<A>) -> Option<(u64, u64)> {
+        let id = Self::all(dot, entry).find_map(|label| if let Label::Run(id) = label { Some(id) } else { None })?;
+        Self::all(dot, entry).find_map(|label| if let Label::RunEnd(end) = label { Some((id, end)) } else { None })
     }
 
     /// Returns the time in the entry's [`Label::FieldTtl`], if it has that label.

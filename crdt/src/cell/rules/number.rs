@@ -35,11 +35,21 @@ pub fn is_base<A: Actor>(dot: &Dot<A>, entry: &Entry<A>) -> bool {
     value(dot, entry).and_then(parse).is_some() && !Label::Blind.is_on(dot, entry)
 }
 
-/// Iterates over the entries labelled [`Label::Addend`], by ascending actor.
+/// Iterates over the entries labelled [`Label::Addend`] that count, by ascending actor.
 pub fn addends<A: Actor>(cell: &Cell<A>) -> impl Iterator<Item = (&Dot<A>, &[u8])> {
     cell.iter().filter_map(|(dot, entry)| match &entry.content {
-        Content::Value { bytes, .. } if Label::Addend.is_on(dot, entry) => Some((dot, bytes.as_slice())),
+        Content::Value { bytes, .. } if Label::Addend.is_on(dot, entry) && !is_spare_copy(cell, dot, entry) => {
+            Some((dot, bytes.as_slice()))
+        }
         _ => None,
+    })
+}
+
+/// Returns whether another copy of the same [`Label::Run`] counts instead of this one.
+fn is_spare_copy<A: Actor>(cell: &Cell<A>, dot: &Dot<A>, entry: &Entry<A>) -> bool {
+    let Some((id, end)) = Label::run(dot, entry) else { return false };
+    cell.iter().any(|(other, entry)| {
+        Label::run(other, entry).is_some_and(|(other_id, other_end)| other_id == id && (other_end, other) > (end, dot))
     })
 }
 

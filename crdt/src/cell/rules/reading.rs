@@ -124,6 +124,9 @@ pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
     if let Some(count) = whole_count(cell) {
         return Some(Cow::Owned(count.to_string().into_bytes()));
     }
+    if let Some((_, Entry { content: Content::Tally(_), .. })) = only(cell) {
+        return Some(Cow::Owned(crate::Decimal::text_of(tallies(cell).units()).into_bytes()));
+    }
     siblings(cell).into_iter().next().map(|sibling| sibling.value)
 }
 
@@ -178,10 +181,19 @@ pub fn latest<A: Actor>(cell: &Cell<A>) -> Hlc {
 /// Parses a canonical decimal `i64`: no plus sign, leading zeros or spaces.
 #[must_use]
 pub fn parse_integer(bytes: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    let canonical = digits.bytes().all(|b| b.is_ascii_digit()) && (!digits.starts_with('0') || text == "0");
-    if canonical { text.parse().ok() } else { None }
+    let digits = bytes.strip_prefix(b"-").unwrap_or(bytes);
+    // Nineteen digits fit 64 bits.
+    if !matches!(digits, [b'1'..=b'9', ..]) || digits.len() > 19 {
+        return (bytes == b"0").then_some(0);
+    }
+    let mut magnitude = 0_u64;
+    for digit in digits {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        magnitude = 10 * magnitude + u64::from(digit - b'0');
+    }
+    if digits.len() < bytes.len() { 0_i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ impl Limit {
 #[derive(Clone, Debug)]
 pub struct Ttls<A> {
     /// The expiry time of each string value, sorted by dot.
-    values: Vec<(Dot<A>, u64)>,
+    values: SmallVec<[(Dot<A>, u64); 1]>,
     key: Option<Limit>,
     unlabelled: Option<Limit>,
     /// The greatest [`Label::Expired`], and when the last of them was written.
@@ -53,7 +53,7 @@ impl<A: Actor> Ttls<A> {
     /// Reads a key's TTL cell.
     #[must_use]
     pub fn of(cell: &Cell<A>) -> Self {
-        let mut ttls = Self { values: Vec::new(), key: None, unlabelled: None, expired: None };
+        let mut ttls = Self { values: SmallVec::new(), key: None, unlabelled: None, expired: None };
         let mut kept = SmallVec::<[Limit; 2]>::new();
         for (dot, entry) in cell.iter() {
             let limit = number::value(dot, entry).map(|text| {
@@ -81,7 +81,7 @@ impl<A: Actor> Ttls<A> {
     /// to the increments made before it runs out. [`Label::KeptTtl`] and [`Label::Expired`] mean what they do for a key.
     #[must_use]
     pub fn of_field(cell: &Cell<A>) -> Option<Self> {
-        let mut ttls = Self { values: Vec::new(), key: None, unlabelled: None, expired: None };
+        let mut ttls = Self { values: SmallVec::new(), key: None, unlabelled: None, expired: None };
         let mut kept = SmallVec::<[Limit; 2]>::new();
         for (dot, entry) in cell.iter() {
             let Some(ms) = Label::field_ttl(dot, entry).map(|ms| ms.unwrap_or(NEVER_MS)) else { continue };
@@ -151,7 +151,10 @@ impl<A: Actor> Ttls<A> {
     /// `string` must contain no expired entries.
     #[must_use]
     pub fn shown_ms(&self, string: &Cell<A>, now_ms: u64) -> Option<u64> {
-        let winner = reading::siblings(string).first().map(|winner| winner.dot);
+        let winner = match string.len() {
+            0 | 1 => string.dots().next().filter(|_| reading::is_present(string)),
+            _ => reading::siblings(string).first().map(|winner| winner.dot),
+        };
         winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)
     }
 

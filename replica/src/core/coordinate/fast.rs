@@ -192,6 +192,7 @@ impl Core {
             timeout_ms,
             has_session: false,
             is_in_term: false,
+            compares_states: false,
             exposure: Exposure::Events,
             forwarder,
             placement_digest: self.view.as_ref().map_or(0, |view| view.placement),

@@ -190,7 +190,7 @@ impl Core {
         for node in from {
             let key = ByteString(reading.key.clone());
             // A state without cells still has its clock.
-            let read = if reading.reads_any_key() { Read::Cells(Vec::new()) } else { reading.read.for_peers() };
+            let read = if reading.compares_clocks { Read::Cells(Vec::new()) } else { reading.read.for_peers() };
             let fetch = Message::Fetch(ticket, pending.partition, key, read, reading.own_digest);
             step.out.push(Action::Send(*node, fetch));
         }

@@ -7,13 +7,14 @@
 use crate::context::Context;
 use crate::core::coordinate::read::{PendingRead, may_be_partial};
 use crate::core::coordinate::session::WriteBack;
-use crate::core::coordinate::{Awaited, PendingRequest};
+use crate::core::coordinate::{Awaited, PendingRequest, Task};
 use crate::core::durability::WaitFor;
 use crate::core::{Core, Step};
 use crate::error::StoreError;
 use crate::id::PartitionId;
-use crate::operation::{Answer, ByteString, Failure, Found, Read};
+use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Request};
 use crate::partition::{KeyView, Partition};
+use crate::quorum::{Quorum, QuorumCounts, QuorumKind};
 use crate::store::{MemoryStore, Table, Txn};
 
 /// The longest wait for a pull. A read also waits for at most half of its remaining time.
@@ -73,9 +74,17 @@ impl Core {
         let must_wait = !has_caught_up
             && (misses_owner() || (local.is_in_step() && (runs_call_here || !reading.unmerged_clock.is_empty())));
         let now_ms = step.now.mono_ms;
-        if must_wait && now_ms >= pending.deadline_ms {
+        let may_wait = now_ms < *wait_until_ms && can_catch_up_soon();
+        if let Some(task) = reading
+            .fallback
+            .filter(|_| !has_caught_up && !may_wait && !local.is_in_step() && !self.jobs.is_busy(partition))
+        {
+            let task = Task { timeout_ms: pending.deadline_ms.saturating_sub(now_ms), ..task };
+            let request = request_of(task, reading);
+            self.read_or_fail(step, task, request, None);
+        } else if must_wait && now_ms >= pending.deadline_ms {
             step.out.push(pending.origin.fail(self.no_quorum(partition, pending.required_quorum, Vec::new(), false)));
-        } else if must_wait || (!has_caught_up && now_ms < *wait_until_ms && can_catch_up_soon()) {
+        } else if must_wait || (!has_caught_up && may_wait) {
             self.lagging_reads.entry(partition).or_default().push(lagging);
         } else {
             let rereads = has_caught_up && !target.is_empty();
@@ -175,6 +184,17 @@ impl Core {
             self.transact(step, partition, run)
         };
         outcome.err().map_or(Err(Failure::NotUnderstood), |RolledBack(reply)| reply)
+    }
+}
+
+/// Rebuilds the request of a read.
+fn request_of(task: Task, reading: &PendingRead) -> Request {
+    let QuorumCounts { nodes, owners, is_strict, write_back, locality, .. } = task.required_quorum;
+    let kind = if is_strict { QuorumKind::Strict } else { QuorumKind::Sloppy };
+    Request {
+        quorum: Quorum { nodes: Some(nodes), owners: Some(owners), on_disk: None, kind, write_back, locality },
+        session: reading.local_result.seen.clone(),
+        ..Request::new(task.partition, reading.key.clone(), Operation::Read(reading.read.clone()))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Read coordination: asks a quorum, and merges the answers. The other nodes receive a digest of this node's state, and
-//! answer in full only if theirs differs. `lagging.rs` answers a read that has found a difference.
+//! answer in full only if theirs differs. For a part of a large key they send their clocks instead. `lagging.rs` answers a read that has found a difference.
 
 use std::sync::Arc;
 
@@ -39,6 +39,10 @@ pub(super) struct PendingRead {
     /// Whether this owner's copy is not whole, and so is left out.
     pub(super) omits_own_copy: bool,
     pub(super) own_digest: u64,
+    /// Whether the other nodes answer with their clocks alone.
+    pub(super) compares_clocks: bool,
+    /// The task, if it can start again and compare states.
+    pub(super) fallback: Option<Task>,
     /// Whether another node's state has been merged into `merged_state`.
     pub(super) has_merged: bool,
     /// The local state if the read names specific values or fields; the merged state once a node differs.
@@ -55,10 +59,6 @@ pub(super) struct PendingRead {
 }
 
 impl PendingRead {
-    pub(super) fn reads_any_key(&self) -> bool {
-        reads_any_key(&self.key, &self.read)
-    }
-
     /// Takes the result from this node's copy alone.
     pub(super) fn take_local_result(&mut self) -> Found {
         let found = std::mem::take(&mut self.local_result);
@@ -183,8 +183,10 @@ impl Core {
             Ok(local_read) => local_read,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
+        let has_costly_view = can_answer && !is_of_any_key && self.should_compare_clocks(step, task, &key, &read);
+        let compares_clocks = is_of_any_key || has_costly_view;
         // Each node then answers with its clock.
-        let own_digest = if is_of_any_key { NO_DIGEST } else { own_digest };
+        let own_digest = if compares_clocks { NO_DIGEST } else { own_digest };
         // A stand-in counts only if it has data and no owner is reachable.
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.session_clock(partition, has_session), ..found };
@@ -196,6 +198,8 @@ impl Core {
             start_dot_counter: start_counter,
             omits_own_copy,
             own_digest,
+            compares_clocks,
+            fallback: has_costly_view.then_some(Task { compares_states: true, ..task }),
             has_merged: omits_own_copy,
             merged_state,
             nodes_ahead: Vec::new(),
@@ -220,6 +224,15 @@ impl Core {
             self.try_finish(step, ticket);
         }
         Ok(())
+    }
+
+    fn should_compare_clocks(&self, step: &Step<'_>, task: Task, key: &[u8], read: &Read) -> bool {
+        let (Some(view), Some(local)) = (&self.view, self.partitions.get(task.partition)) else { return false };
+        // A stand-in counts only with its state.
+        let owners = view.replicas_on(task.route()).serving.iter().filter(|owner| view.alive.contains(owner)).count();
+        !task.compares_states
+            && owners >= task.required_quorum.nodes.into()
+            && local.has_costly_view(&Txn::new(step.store, &self.table), key, read)
     }
 
     /// Returns a receipt for this node and the forwarding one, if they agree and form a quorum.
@@ -287,7 +300,7 @@ impl Core {
             let is_ahead = foreign(&clock) || foreign(&state.residual) || state.cells.iter().any(of_cells);
             let differs = is_ahead || !clock.has_all_of(own_clock);
             let theirs = KeyView { state, clock };
-            if differs || reading.reads_any_key() {
+            if differs || reading.compares_clocks {
                 their_digest = theirs.digest();
             }
             if is_ahead {
@@ -296,7 +309,7 @@ impl Core {
             let lacks_own_state = reading.merged_state.is_none() && local.is_in_step();
             if !differs || (claimed_role == Part::StandIn && sees_owner) {
                 // A copy that is not an owner's may have a write without those before it. It is pulled from instead.
-            } else if reading.reads_any_key() || lacks_own_state {
+            } else if reading.compares_clocks || lacks_own_state {
                 reading.unmerged_clock.union(&theirs.clock);
             } else {
                 if reading.merged_state.is_none() {

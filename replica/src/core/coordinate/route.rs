@@ -243,6 +243,7 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session,
+            compares_states: false,
             is_in_term: false,
             exposure,
             forwarder,

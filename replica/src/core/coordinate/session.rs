@@ -97,6 +97,9 @@ impl Core {
 
     /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        if !self.deferred_patches.is_empty() {
+            self.resume_patches(step, partition);
+        }
         if !self.terms.is_idle() {
             self.resume_terms(step, partition);
         }

@@ -3,14 +3,15 @@
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::model::feed;
-use crate::model::place::CellId;
-use crate::operation::{ByteString, Failure, Observed};
+use crate::model::place::{CellId, CellKind};
+use crate::operation::{ByteString, Failure, Observed, Write};
 use crate::partition::Partition;
 use crate::partition::cargo::Cargo;
 use crate::partition::cursor::RecordCursor;
 use crate::partition::keys::Keys;
 use crate::partition::open::OpenKey;
 use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::retraction::{Retraction, prefix_of};
 use crate::record::{self, CellState};
 use crate::store::Txn;
 
@@ -61,13 +62,12 @@ impl Keys<'_, '_> {
     }
 
     fn has_cargo(&self, open: &OpenKey) -> Result<bool, StoreError> {
-        Ok(open.was_present
-            || !self.partitions.current().export(self.txn, open, None, 0, self.now_ms())?.cells.is_empty())
+        Ok(open.was_present || !self.partitions.current().export(self.txn, open, None, 0)?.cells.is_empty())
     }
 
     /// Returns whether a key has anything to export.
     pub fn is_exportable(&self, key: &[u8]) -> Result<bool, StoreError> {
-        self.has_cargo(&self.open_stored(key)?)
+        Ok(self.has_cargo(&self.open_stored(key)?)? || !self.retractions_of(key, 0)?.is_empty())
     }
 
     /// Returns the entries of a cell.
@@ -79,7 +79,7 @@ impl Keys<'_, '_> {
     /// Returns the page of a key that follows a cell. It ends at the first cell that takes it to `max_bytes`.
     pub fn export(&self, key: &[u8], after: Option<&CellId>, max_bytes: usize) -> Result<Cargo, StoreError> {
         let open = self.open_stored(key)?;
-        self.partitions.current().export(self.txn, &open, after, max_bytes, self.now_ms())
+        self.partitions.current().export(self.txn, &open, after, max_bytes)
     }
 
     /// Adds the entries of a page to a key, as concurrent writes. Returns their dots.
@@ -90,6 +90,33 @@ impl Keys<'_, '_> {
     /// Removes the entries with these dots, which an import has added to a cell.
     pub fn undo_import(&mut self, key: &[u8], id: &CellId, dots: &Context) -> Result<(), Failure> {
         self.change_stored(key, |partition, txn, open, own| partition.undo_import(txn, open, id, dots, own)).map(drop)
+    }
+
+    /// Returns the retractions of a key, up to the first that takes them to `max_bytes`.
+    pub fn retractions_of(&self, key: &[u8], max_bytes: usize) -> Result<Vec<Retraction>, StoreError> {
+        let prefix = prefix_of(key);
+        self.partitions.current().retractions(self.txn, &prefix, &prefix, max_bytes)
+    }
+
+    /// As [`Keys::retractions_of`], for those of any key that follow a [name](Retraction::name).
+    pub fn retractions_after(&self, name: &[u8], max_bytes: usize) -> Result<Vec<Retraction>, StoreError> {
+        self.partitions.current().retractions(self.txn, b"", &[name, &[0]].concat(), max_bytes)
+    }
+
+    /// Removes the moved copies of a retraction's entries. A second time changes nothing.
+    pub fn retract(&mut self, retraction: &Retraction) -> Result<(), Failure> {
+        self.change_stored(&retraction.key.0, |partition, txn, open, own| partition.retract(txn, open, retraction, own))
+            .map(drop)
+    }
+
+    /// Stores a retraction.
+    pub fn put_retraction(&mut self, retraction: &Retraction) -> Result<(), Failure> {
+        self.write_hidden(Retraction::HIDDEN_KEY, &retraction.to_write())
+    }
+
+    /// Removes the retractions with these names.
+    pub fn remove_retractions(&mut self, names: Vec<ByteString>) -> Result<(), Failure> {
+        self.write_hidden(Retraction::HIDDEN_KEY, &Write::Remove(CellKind::Note, names))
     }
 
     /// Makes one sibling of a hash field expire at a time.
@@ -140,7 +167,11 @@ impl Keys<'_, '_> {
         let mut own = self.begin_write()?;
         let mut open = self.open_stored(key)?;
         let partition = self.partitions.current_mut();
+        let minted = partition.minted();
         change(partition, self.txn, &mut open, &mut own)?;
+        // These are no client's removals, and must not follow the key.
+        partition.removed.forget_after(minted);
+        partition.note_copies();
         partition.close(self.txn, open);
         let dots = own.changes.iter().map(|change| change.dot).collect();
         self.end_write(own).map(|()| dots)

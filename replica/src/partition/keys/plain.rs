@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::error::StoreError;
 use crate::model::place::{CellId, CellKind};
-use crate::operation::{ByteString, CELL_BYTES, Failure, Read, Write};
+use crate::operation::{ByteString, CELL_BYTES, Failure, Read, Write, index_range};
 use crate::partition::keys::{Access, Keys};
 use crate::partition::plain::{Applied, PlainKey, PlainWrite};
 use crate::partition::walk::{Start, VisitValues, visit_siblings};
@@ -29,6 +29,52 @@ impl Keys<'_, '_> {
         }
         let found = self.read(key, &Read::Summary)?;
         Ok((found.kind, found.kind.map_or(0, |kind| found.counts.of(kind))))
+    }
+
+    /// Returns the time at which a key expires, if it exists.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn expiry_ms(&self, key: &[u8]) -> Result<Option<u64>, StoreError> {
+        if let Some(ms) = self.open_plain(&self.locate(key)?)?.and_then(|open| open.expiry_ms()) {
+            return Ok(ms);
+        }
+        let found = self.read(key, &Read::Summary)?;
+        Ok(found.kind.and(found.deadline_ms))
+    }
+
+    /// Visits the names and winning values of the cells that a [`Read::Slice`] selects, if the key has their type. Returns its type.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn slice(
+        &self,
+        key: &[u8],
+        kind: CellKind,
+        (from, to): (i64, i64),
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<Option<CellKind>, StoreError> {
+        let (own_kind, count) = self.size(key)?;
+        let ranks = index_range(count, from, to);
+        if own_kind != Some(kind) || ranks.is_empty() {
+            return Ok(own_kind);
+        }
+        let mut left = ranks.end - ranks.start;
+        self.txn.check_budget(left)?;
+        let at_first = Read::Slice { kind, from: ranks.start as i64, to: ranks.start as i64 };
+        let first = if ranks.start == 0 { None } else { Some(self.read(key, &at_first)?) };
+        let start =
+            first.as_ref().and_then(|found| found.of(kind).next()).map_or(Start::First, |(name, _)| Start::From(name));
+        self.walk_values(key, kind, start, &mut |name, values| {
+            let value = values.first().map_or(&[][..], |winner| winner);
+            if self.charge_cell(name.len() + value.len()).is_err() {
+                return ControlFlow::Break(());
+            }
+            visit(name, value);
+            left -= 1;
+            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        self.memory_meter.charge(0).map(|()| own_kind)
     }
 
     /// Returns the type of a key, and the winning value of one of its cells if the key has the cell's type. The value of a

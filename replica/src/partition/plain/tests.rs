@@ -273,3 +273,56 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
         }
     }
 }
+
+/// Patches are rolled back, and checkpoints take the record at any time. A replay from the start of the last checkpoint, or from any earlier
+/// batch, gives the record that the table has.
+#[test]
+fn spliced_record_survives_rollbacks_and_a_replay_from_any_retained_batch() {
+    for seed in seeds::range(60) {
+        let rng = &mut fastrand::Rng::with_seed(seed);
+        let Replica { mut partition, table, .. } = Replica::new(true);
+        table.borrow_mut().logs_splices = true;
+        let (mut store, mut batches, mut covered, mut expected) = (MemoryStore::new(), Vec::new(), 0, Vec::new());
+        let path = record::key_record(partition.id, b"a");
+        for step in 1..80 {
+            let env = WriteEnv { timestamp: Hlc(START_MS << 16 | step), wall_ms: START_MS, ..WriteEnv::TIMELESS };
+            let mut txn = Txn::new(&store, &table);
+            let mut changed = expected.clone();
+            let outcome = partition.execute(&mut txn, &mut PendingWrite::new(env), |keys| {
+                assert_eq!(keys.value(b"a", CellKind::Value, b"")?.1.unwrap_or_default(), expected, "seed {seed}");
+                for _ in 0..rng.u8(1..4) {
+                    let patch = crate::Patch::at(rng.usize(..changed.len() + 900), &[rng.u8(..); 3]);
+                    patch.apply(&mut changed);
+                    keys.patch(b"a", patch)?;
+                    match rng.u8(..30) {
+                        0 => keys.set(b"a", &changed, Some(START_MS + 9))?,
+                        1 => keys.apply(b"a", &Write::RemoveKey).map(|_| changed.clear())?,
+                        _ => {}
+                    }
+                }
+                if step > 1 && rng.u8(..5) == 0 { Err(Failure::NotUnderstood) } else { Ok(()) }
+            });
+            if outcome.is_ok() {
+                partition.commit(&mut txn);
+                expected = changed;
+            } else {
+                txn.abort();
+                partition.abort(&txn).unwrap();
+            }
+            txn.commit();
+            let current = txn.get(&path).unwrap();
+            batches.push(table.borrow_mut().take_wal(Vec::new()));
+            if rng.u8(..9) == 0 {
+                partition.take_changes(&mut table.borrow_mut(), &mut |change| store.change(change));
+                table.borrow_mut().end_checkpoint();
+                covered = batches.len();
+            }
+            let (mut replayed, mut replay) = (store.clone(), Replay::default());
+            let log = batches[rng.usize(..=covered)..].concat();
+            Changes::new(&log).iter().for_each(|change| replay.apply(change, &mut |it| replayed.change(it)));
+            let record =
+                replay.finish(&replayed).unwrap().remove(&path).or(crate::Store::get(&replayed, &path).unwrap());
+            assert_eq!(record, current, "seed {seed}, step {step}");
+        }
+    }
+}

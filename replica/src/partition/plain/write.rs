@@ -6,22 +6,24 @@ mod remote;
 use std::borrow::Cow;
 
 use crdt::rules::Label;
-use crdt::{Decimal, Mark, Tally};
+use crdt::{Decimal, Mark, Tally, reading};
 
 use crate::error::StoreError;
-use crate::id::Dot;
+use crate::id::{Actor, Dot};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef, dot_digest};
 use crate::operation::{Write, Written};
 use crate::pack::delta::PlainChange;
-use crate::pack::plain::{self, Payload, Single};
+use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
 use crate::partition::open::{Growth, size_of};
 use crate::partition::pending::PendingWrite;
 use crate::partition::plain::{PlainKey, Stored, Ttl, count_of};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
+use crate::partition::removed::Identity;
 use crate::store::Txn;
+use crate::wal::splice::MIN_SPLICED_BYTES;
 
 /// The result of a write, without its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,12 +58,15 @@ pub(in crate::partition) struct PlainWrite<'w, 's> {
     before: (bool, u64, u64),
     /// The growth of its cells' records.
     grown_bytes: i64,
+    /// Whether it has stored cells since the key's record.
+    is_unsaved: bool,
 }
 
 /// A cell of a collection before a write.
 #[derive(Clone, Copy, Default)]
 struct OldCell {
     dot: Option<Dot>,
+    fingerprint: u64,
     record: Stored,
     sort_key: SortKey,
 }
@@ -80,7 +85,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             && partition.meta.residual.is_empty()
             && partition.open_plain(txn, open, key, pending.now_ms())?;
         let before = (open.kind().is_some(), open.head.digest, open.head.cell_count);
-        Ok(is_plain.then_some(Self { partition, txn, open, key, pending, before, grown_bytes: 0 }))
+        Ok(is_plain.then_some(Self { partition, txn, open, key, pending, before, grown_bytes: 0, is_unsaved: false }))
     }
 
     /// Executes as much of a write as is plain. Returns the result of that, and the rest.
@@ -96,6 +101,12 @@ impl<'w, 's> PlainWrite<'w, 's> {
             Write::Set(value) => return Ok(whole(self.set(value, None))),
             Write::RemoveKey => return Ok(whole(self.remove_string())),
             Write::Increment(id, by) => return self.increment(id, *by).map(whole),
+            Write::Put(CellKind::Deadline, cells) => {
+                return Ok(whole(match &cells[..] {
+                    [(name, text)] if name.0.is_empty() => self.expire(&text.0)?,
+                    _ => None,
+                }));
+            }
             Write::Put(CellKind::Member, _) => return Ok(whole(None)),
             Write::Put(kind, cells) => self
                 .change_cells(*kind, cells.iter().map(|(name, value)| (&name.0[..], Some(Payload::Value(&value.0)))))?,
@@ -136,7 +147,25 @@ impl<'w, 's> PlainWrite<'w, 's> {
     /// Returns whether the key's TTL, if any, covers a write to a counter or collection as it is.
     #[inline]
     fn keeps_ttl(&self) -> bool {
-        self.open.ttl.is_none_or(|ttl| self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis())
+        self.open.ttl.map_or(!self.open.head.has_ttl, |ttl| {
+            self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis()
+        })
+    }
+
+    #[inline]
+    fn record_removed(&mut self, cell: (CellKind, &[u8]), dot: &Dot, fingerprint: u64) {
+        self.partition.record_removed(self.key, cell, dot, Identity { id: fingerprint, ..Identity::default() });
+    }
+
+    /// Records that the next event removes the key's string and its TTL.
+    #[inline]
+    fn record_removed_string(&mut self) {
+        if let Some((dot, _)) = self.open.value {
+            self.record_removed((CellKind::Value, b""), &dot, self.open.fingerprint);
+        }
+        if let Some(ttl) = self.open.ttl {
+            self.record_removed((CellKind::Deadline, b""), &ttl.dot, ttl.fingerprint);
+        }
     }
 
     /// Adds one of this node's events to the clock.
@@ -188,6 +217,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         let tally = |single: &Single<'_>| if let Payload::Tally(tally) = single.payload { Some(*tally) } else { None };
         open.value = value.map(|single| (single.dot, tally(single)));
+        open.fingerprint = value.map_or(0, |single| partition.fingerprint_of(single));
         let (path, record) = open.buffer.split_at(open.path_len);
         let bytes = if is_kept { size_of(path, record) } else { 0 };
         let with_value = |digest: u64, dot: Option<&Dot>| digest ^ dot_digest((CellKind::Value, b""), [dot, None]);
@@ -210,6 +240,9 @@ impl<'w, 's> PlainWrite<'w, 's> {
         );
         txn.edit_at(path, is_kept.then_some(record), open.record.hint);
         open.record.bytes = bytes;
+        self.before = (open.kind().is_some(), open.head.digest, open.head.cell_count);
+        self.grown_bytes = 0;
+        self.is_unsaved = false;
     }
 
     /// Returns whether the key is absent, or a string that can be replaced with its TTL.
@@ -218,7 +251,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let PlainKey { head, value, ttl, .. } = &*self.open;
         head.cell_count == u64::from(head.has_ttl)
             && value.is_none_or(|(dot, tally)| Self::can_replace(self.partition, &dot, tally.is_some()))
-            && ttl.is_none_or(|ttl| Self::can_replace(self.partition, &ttl.dot, false))
+            && ttl.map_or(!head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
     }
 
     /// Adds the event that removes a whole key.
@@ -234,21 +267,26 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.add_event(dot, PlaceRef::Key(key));
     }
 
-    /// Replaces the TTL cell, whose old entry is already removed by an event.
-    fn replace_ttl(&mut self, new: Option<(Dot, u64)>) {
+    /// Replaces the TTL cell. Its old entry is `replaced`, unless an event has already removed it.
+    fn replace_ttl(&mut self, replaced: Option<Dot>, new: Option<(&Label<Actor>, u64)>) {
         let old = self.open.ttl.take();
         let cell = (CellKind::Deadline, &b""[..]);
         let mut digits = itoa::Buffer::new();
-        let mark = new.map(|(value, _)| Label::ValueTtl(value).to_mark(&self.partition.mint()));
+        let mark = new.map(|(label, _)| label.to_mark(&self.partition.mint()));
         let payload =
             new.zip(mark.as_ref()).map(|((_, ms), mark)| Payload::Labelled(digits.format(ms).as_bytes(), mark));
-        let single = payload.and_then(|payload| self.replace(cell, None, Some(payload)));
+        let single = payload.and_then(|payload| self.replace(cell, replaced, Some(payload)));
         self.open.cell_path(CellKind::Deadline, b"");
         let old_cell = old.map(|ttl| OldCell { dot: Some(ttl.dot), record: ttl.record, ..OldCell::default() });
         let record = self.store_cell(cell, &old_cell.unwrap_or_default(), single.as_ref());
         self.partition.reindex_ttl(self.txn, self.key, old.map(|ttl| ttl.ms), new.map(|(_, ms)| ms));
         self.open.head.has_ttl = new.is_some();
-        self.open.ttl = new.zip(single).map(|((_, ms), single)| Ttl { dot: single.dot, ms, record });
+        self.open.ttl = new.zip(single).map(|((_, ms), single)| Ttl {
+            dot: single.dot,
+            ms,
+            fingerprint: self.partition.fingerprint_of(&single),
+            record,
+        });
     }
 
     /// Replaces the key with a string, and gives that a TTL.
@@ -259,23 +297,56 @@ impl<'w, 's> PlainWrite<'w, 's> {
         (self.is_replaceable() && expiry_ms.is_none_or(is_valid)).then_some(())?;
         let old = self.open.value.map(|(dot, _)| dot);
         let had_ttl = self.open.ttl.is_some();
+        self.record_removed_string();
         if had_ttl {
             self.remove_all();
         }
         let new = self.replace((CellKind::Value, b""), old.filter(|_| !had_ttl), Some(Payload::Value(value)));
         if had_ttl || expiry_ms.is_some() {
-            self.replace_ttl(new.map(|single| single.dot).zip(expiry_ms));
+            self.replace_ttl(None, new.map(|single| Label::ValueTtl(single.dot)).as_ref().zip(expiry_ms));
         }
         self.save(old, new.as_ref());
         Some(Applied::changed(1 + u64::from(expiry_ms.is_some())))
     }
 
+    /// Gives an existing key a TTL. The general code does that without copying a large string.
+    fn expire(&mut self, text: &[u8]) -> Result<Option<Applied>, StoreError> {
+        let env = &self.pending.env;
+        let ms = reading::parse_integer(text)
+            .and_then(|ms| u64::try_from(ms).ok())
+            .filter(|ms| env.allows_per_value_ttls && *ms > env.wall_ms);
+        let old = self.open.ttl;
+        let is_plain = old.map_or(!self.open.head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
+            && self.open.record.bytes < MIN_SPLICED_BYTES as i64;
+        let (true, Some(ms), Some(label)) = (is_plain, ms, self.open.ttl_label()) else { return Ok(None) };
+
+        // The key's record is written again with its new digest.
+        let mut value = None;
+        if self.open.value.is_some() {
+            self.open.buffer[0] = b'K';
+            self.txn.read(&self.open.buffer[..self.open.path_len], |record| {
+                plain::read_key(record?, &self.partition.actors, &mut Head::default(), |single| {
+                    value = Some(single.to_entry())
+                })
+            })?;
+        }
+        let single = self.open.value.zip(value.as_ref()).and_then(|((dot, _), entry)| Single::of(dot, entry));
+        assert_eq!(single.is_some(), self.open.value.is_some(), "the open key's value is plain");
+        if let Some(old) = old {
+            self.record_removed((CellKind::Deadline, b""), &old.dot, old.fingerprint);
+        }
+        self.replace_ttl(old.map(|ttl| ttl.dot), Some((&label, ms)));
+        self.save(single.map(|single| single.dot), single.as_ref());
+        Ok(Some(Applied::changed(old.is_none().into())))
+    }
+
     fn remove_string(&mut self) -> Option<Applied> {
         self.is_replaceable().then_some(())?;
         let Some((old, _)) = self.open.value else { return Some(Applied::default()) };
+        self.record_removed_string();
         if self.open.ttl.is_some() {
             self.remove_all();
-            self.replace_ttl(None);
+            self.replace_ttl(None, None);
         } else {
             self.replace((CellKind::Value, b""), Some(old), None);
         }
@@ -361,18 +432,33 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let is_indexed = partition.caches.rank_indexes.borrow().has(self.key, kind);
         let path = self.open.cell_path(kind, name);
         let (old, hint) = self.txn.find(path, |record| {
-            let Some(record) = record else { return Some((None, 0, SortKey::Unranked)) };
+            let Some(record) = record else { return Some((None, 0, 0, SortKey::Unranked)) };
             plain::read_cell(record, &partition.actors, |single| {
                 let sort_key = if is_indexed { sort_key(kind, single)? } else { SortKey::Unknown };
                 let is_accepted = !matches!(single.payload, Payload::Labelled(..)) && accept(partition, single);
-                is_accepted.then_some((Some(single.dot), size_of(path, record), sort_key))
+                is_accepted.then_some((
+                    Some(single.dot),
+                    partition.fingerprint_of(single),
+                    size_of(path, record),
+                    sort_key,
+                ))
             })?
         })?;
-        Ok(old.map(|(dot, bytes, sort_key)| OldCell { dot, record: Stored { hint, bytes }, sort_key }))
+        Ok(old.map(|(dot, fingerprint, bytes, sort_key)| OldCell {
+            dot,
+            fingerprint,
+            record: Stored { hint, bytes },
+            sort_key,
+        }))
     }
 
     /// Replaces a cell of a collection, whose path is in the buffer.
     fn change_cell(&mut self, cell: (CellKind, &[u8]), old: &OldCell, new: Option<Payload<'_>>) {
+        if let Some(dot) = &old.dot
+            && !matches!(new, Some(Payload::Tally(_)))
+        {
+            self.record_removed(cell, dot, old.fingerprint);
+        }
         let single = self.replace(cell, old.dot, new);
         self.store_in_collection(cell, old, single.as_ref());
     }

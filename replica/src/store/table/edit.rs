@@ -5,7 +5,9 @@ use std::sync::Arc;
 use crate::id::PartitionId;
 use crate::record;
 use crate::store::table::{Removals, Table, locate, partition_number};
+use crate::store::tree::UNLOGGED;
 use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Hint, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
+use crate::wal::splice::{Splice, Splices};
 use crate::wal::{self, Change};
 
 /// Once a transaction has logged this much, a record that it rewrites is logged only at its end.
@@ -41,7 +43,9 @@ struct UndoStep {
 enum Replaced {
     Copied,
     /// The path and value of a large record.
-    Shared(Arc<[u8]>),
+    Shared(Arc<Vec<u8>>),
+    /// The splices that undo some others.
+    Spliced(Vec<Splice>),
     /// The tree before the removal of a prefix.
     Tree(Tree),
 }
@@ -153,6 +157,52 @@ impl Table {
         put_len
     }
 
+    /// Returns the splices that undo these, and the record's earlier flags.
+    fn splice_record(
+        &mut self,
+        path: &[u8],
+        splices: &[Splice],
+        new_flags: impl FnOnce(Flags) -> Flags,
+    ) -> (Vec<Splice>, Flags) {
+        self.change_tree(path, |tree| {
+            tree.edit(path, |leaf, found| {
+                let index = found.expect("a spliced record is in the table");
+                let old_flags = leaf.flags(index);
+                leaf.set_flags(index, new_flags(old_flags));
+                (leaf.splice(index, splices), old_flags)
+            })
+        })
+    }
+
+    /// Changes parts of a large record that the table has. Returns the bytes that it has added.
+    pub(in crate::store) fn splice(&mut self, path: &[u8], splices: &Splices) -> usize {
+        let (undo, old_flags) = self.splice_record(path, &splices.all, |flags| DIRTY | flags & CREATED);
+        let added_bytes: usize = undo.iter().map(|splice| splice.removed).sum();
+        let removed_bytes: usize = splices.all.iter().map(|splice| splice.removed).sum();
+        // The undo list has the whole record from before it was deferred.
+        let is_deferred = self.deferred_paths.contains(path);
+        let mut dirtied_bytes = added_bytes.saturating_sub(removed_bytes);
+        if old_flags & DIRTY == 0 {
+            dirtied_bytes = self.records(path).tree.shared(path).map_or(0, |record| record.len());
+        }
+        *locate(&mut self.partitions, path).0 += dirtied_bytes;
+        self.dirty_bytes += dirtied_bytes;
+        if is_deferred {
+            return added_bytes;
+        }
+
+        self.undo.push(path, (Replaced::Spliced(undo), &[]), old_flags);
+        if self.logs_splices && old_flags & (DIRTY | UNLOGGED) == DIRTY {
+            let value =
+                postcard::to_extend(splices, Vec::with_capacity(128)).expect("writing into memory does not fail");
+            self.log_change(Change { is_splice: true, ..Change::edit(path, Some(&value)) });
+        } else {
+            let record = self.records(path).tree.shared(path).expect("a spliced record is in the table");
+            self.log(path, Some(&record[path.len()..]));
+        }
+        added_bytes
+    }
+
     /// Puts a record of the log of dots, between transactions.
     pub(crate) fn put_derived(&mut self, path: &[u8], value: &[u8]) {
         debug_assert!(!self.is_edited(), "no transaction is under way");
@@ -179,8 +229,13 @@ impl Table {
     /// Writes a record to the log, with the events that precede it. The table does not change.
     #[inline]
     pub(in crate::store) fn log(&mut self, path: &[u8], value: Option<&[u8]>) {
-        self.events_of(partition_number(path));
-        Change { events: &self.events.0, ..Change::edit(path, value) }.write(&mut self.wal);
+        self.log_change(Change::edit(path, value));
+    }
+
+    #[inline]
+    fn log_change(&mut self, change: Change<'_>) {
+        self.events_of(partition_number(change.key));
+        Change { events: &self.events.0, ..change }.write(&mut self.wal);
         self.events.0.clear();
     }
 
@@ -279,6 +334,7 @@ impl Table {
         let value = match &step.replaced {
             Replaced::Copied => copied,
             Replaced::Shared(record) => &record[path.len()..],
+            Replaced::Spliced(undo) => return drop(self.splice_record(path, undo, |_| step.flags)),
             Replaced::Tree(old) => return self.change_tree(path, |tree| tree.clone_from(old)),
         };
         self.change_tree(path, |tree| {
@@ -297,7 +353,7 @@ impl Table {
             tree.edit(path, |leaf, found| {
                 match found.ok().filter(|_| flags_at(leaf, found) & (ABSENT | UNKNOWN) == 0) {
                     Some(index) => {
-                        leaf.set_flags(index, DIRTY);
+                        leaf.set_flags(index, DIRTY | UNLOGGED);
                         path.len() + leaf.record(index).1.len()
                     }
                     None => {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::wal::splice::Splice;
+
 /// A node splits above either limit. Unit tests use small nodes, so that few records make a deep tree.
 const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 128 };
 const MAX_BYTES: usize = 16 * 1024;
@@ -36,7 +38,9 @@ pub(in crate::store) const UNKNOWN: Flags = 1 << 4;
 const COMPLETE_AFTER: Flags = 1 << 5;
 /// The record is in [`Node::large`].
 const LARGE: Flags = 1 << 6;
-const STATE: Flags = DIRTY | WRITTEN | CREATED | ABSENT | UNKNOWN;
+/// It is [`DIRTY`] although the log lacks it.
+pub(in crate::store) const UNLOGGED: Flags = 1 << 7;
+const STATE: Flags = UNLOGGED | DIRTY | WRITTEN | CREATED | ABSENT | UNKNOWN;
 
 #[derive(Debug)]
 struct Slot {
@@ -56,7 +60,7 @@ impl Clone for Slot {
 }
 
 /// The length of a path, and the path followed by its value.
-type LargeRecord = (usize, Arc<[u8]>);
+type LargeRecord = (usize, Arc<Vec<u8>>);
 
 /// A leaf with records, or a branch whose slot `n` has the least path of child `n + 1`.
 #[derive(Clone, Debug, Default)]
@@ -164,8 +168,24 @@ impl Node {
         self.record(index).0
     }
 
+    /// Changes a large record in place, unless a snapshot shares it. Returns the splices that undo that, in their order.
+    pub(in crate::store) fn splice(&mut self, index: usize, splices: &[Splice]) -> Vec<Splice> {
+        let slot = &self.slots[index];
+        assert!(slot.flags & LARGE != 0, "only a large record is spliced");
+        let (path_len, bytes) = self.large[usize::from(slot.at)].as_mut().expect("a slot has its record");
+        let bytes = Arc::make_mut(bytes);
+        self.large_bytes -= bytes.len();
+        let mut undo: Vec<_> = splices
+            .iter()
+            .map(|splice| splice.apply(bytes, *path_len).expect("a splice is within its record"))
+            .collect();
+        self.large_bytes += bytes.len();
+        undo.reverse();
+        undo
+    }
+
     /// Returns the path and value of a slot if they have an allocation of their own.
-    pub(in crate::store) fn shared_record(&self, index: usize) -> Option<Arc<[u8]>> {
+    pub(in crate::store) fn shared_record(&self, index: usize) -> Option<Arc<Vec<u8>>> {
         let slot = Some(&self.slots[index]).filter(|slot| slot.flags & LARGE != 0)?;
         self.large[usize::from(slot.at)].as_ref().map(|(_, bytes)| Arc::clone(bytes))
     }

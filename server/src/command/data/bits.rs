@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use replica::{ByteString, CellId, CellKind, Keys, Operation, Read};
+use replica::{ByteString, CellId, CellKind, Keys, Operation, Patch, Read};
 
 use crate::acl::Access;
-use crate::command::data::strings::{clamp_range, range_of, replace, with_value};
+use crate::command::data::strings::{clamp_range, patch, range_of, with_part};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, found_in, request, try_ask};
 use crate::command::spec::access;
@@ -20,7 +20,7 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::values::{string, winner};
+use crate::request::values::{winner, with_string};
 use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
@@ -64,6 +64,10 @@ fn bit(value: &[u8], at: usize) -> bool {
     value.get(at / 8).is_some_and(|byte| byte >> (7 - at % 8) & 1 == 1)
 }
 
+fn byte_at(value: Option<&[u8]>, at: usize) -> u8 {
+    value.and_then(|value| value.get(at)).copied().unwrap_or(0)
+}
+
 fn set_bit(value: &mut [u8], at: usize, to: bool) {
     let mask = 1 << (7 - at % 8);
     if to {
@@ -80,18 +84,17 @@ fn setbit(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         b"1" => true,
         _ => return Err(Reply::error("ERR bit is not an integer or out of range").into()),
     };
-    let mut value = string(keys, arguments.get(1))?.unwrap_or_default();
-    let before = bit(&value, at);
-    value.resize(value.len().max(at / 8 + 1), 0);
-    set_bit(&mut value, at, to);
-    replace(keys, arguments.get(1), value, node)?;
+    let mut byte = [with_string(keys, arguments.get(1), |value| byte_at(value, at / 8))?];
+    let before = bit(&byte, at % 8);
+    set_bit(&mut byte, at % 8, to);
+    patch(keys, arguments.get(1), Patch::at(at / 8, &byte), node)?;
     Ok(Reply::Integer(before.into()))
 }
 
 fn getbit(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match offset(arguments, 2, max_bits(node).max(REDIS_MAX_BITS)) {
         Ok(at) => {
-            with_value(arguments, via, node, move |value| Reply::Integer(bit(&value.unwrap_or_default(), at).into()))
+            with_part(arguments, via, node, move |value| Reply::Integer(bit(value.unwrap_or_default(), at).into()))
         }
         Err(refused) => refused.into_step(node),
     }
@@ -130,16 +133,16 @@ impl Span {
 
 fn bitcount(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match Span::parse(arguments, 2) {
-        Ok(span) => with_value(arguments, via, node, move |value| {
+        Ok(span) => with_part(arguments, via, node, move |value| {
             let value = value.unwrap_or_default();
-            let bits = span.bits(&value, range_of);
+            let bits = span.bits(value, range_of);
             let first = bits.start.div_ceil(8);
             let last = bits.end / 8;
             if first >= last {
-                return Reply::count(bits.filter(|at| bit(&value, *at)).count());
+                return Reply::count(bits.filter(|at| bit(value, *at)).count());
             }
             let whole: u32 = value[first..last].iter().map(|byte| byte.count_ones()).sum();
-            let edges = (bits.start..first * 8).chain(last * 8..bits.end).filter(|at| bit(&value, *at)).count();
+            let edges = (bits.start..first * 8).chain(last * 8..bits.end).filter(|at| bit(value, *at)).count();
             Reply::count(whole as usize + edges)
         }),
         Err(refused) => refused.into_step(node),
@@ -155,9 +158,9 @@ fn bitpos(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     };
     let has_end = arguments.len() > 4;
     match Span::parse(arguments, 3) {
-        Ok(span) => with_value(arguments, via, node, move |value| {
+        Ok(span) => with_part(arguments, via, node, move |value| {
             let Some(value) = value else { return Reply::Integer(if wanted { -1 } else { 0 }) };
-            let bits = span.bits(&value, clamp_range);
+            let bits = span.bits(value, clamp_range);
             let end = bits.end;
             let is_empty = bits.is_empty();
             // Skip whole bytes that lack the bit.
@@ -166,7 +169,7 @@ fn bitpos(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
             while at < end {
                 if at % 8 == 0 && at + 8 <= end && value[at / 8] == skipped_byte {
                     at += 8;
-                } else if bit(&value, at) == wanted {
+                } else if bit(value, at) == wanted {
                     return Reply::count(at);
                 } else {
                     at += 1;
@@ -355,6 +358,11 @@ impl Field {
         self.at + self.width as usize
     }
 
+    /// Returns the offsets of the bytes that it touches.
+    fn bytes(self) -> std::ops::Range<usize> {
+        self.at / 8..self.end().div_ceil(8)
+    }
+
     fn put(self, value: &mut [u8], number: i64) {
         for (shift, at) in (self.at..self.end()).rev().enumerate() {
             set_bit(value, at, number >> shift & 1 == 1);
@@ -386,14 +394,19 @@ impl Field {
 
 fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let fields = Field::parse_all(arguments, node)?;
-    let mut value = string(keys, arguments.get(1))?.unwrap_or_default();
+    let (len, mut bytes) = with_string(keys, arguments.get(1), |value| {
+        let used = fields.iter().flat_map(|field| field.bytes()).map(|at| (at, byte_at(value, at)));
+        (value.map_or(0, <[u8]>::len), used.collect::<BTreeMap<usize, u8>>())
+    })?;
     // Grow the value for every write, even one that then fails on overflow.
     let written = fields.iter().filter(|field| !matches!(field.action, Action::Get));
-    let bytes = written.map(|field| field.end().div_ceil(8)).max().unwrap_or(0);
+    let end = written.map(|field| field.bytes().end).max().unwrap_or(0);
+    let mut writes = if end > len { Patch::at(end, b"") } else { Patch::default() };
     let mut replies = Vec::with_capacity(fields.len());
-    let mut changed = bytes > value.len();
-    value.resize(value.len().max(bytes), 0);
     for field in fields {
+        let offsets = field.bytes();
+        let mut value: Vec<u8> = offsets.clone().map(|at| bytes[&at]).collect();
+        let field = Field { at: field.at % 8, ..field };
         let before = field.get(&value);
         let (to, result) = match field.action {
             Action::Get => (None, Some(before)),
@@ -410,12 +423,13 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         };
         if let Some(to) = to {
             field.put(&mut value, to);
-            changed = true;
+            writes.push(offsets.start, &value);
+            bytes.extend(offsets.zip(value));
         }
         replies.push(result.into());
     }
-    if changed {
-        replace(keys, arguments.get(1), value, node)?;
+    if !writes.is_empty() {
+        patch(keys, arguments.get(1), writes, node)?;
     }
     Ok(Reply::Array(replies))
 }
@@ -425,9 +439,9 @@ fn bitfield_ro(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Ste
         Ok(fields) if fields.iter().any(|field| !matches!(field.action, Action::Get)) => {
             Reply::error("ERR BITFIELD_RO only supports the GET subcommand").into()
         }
-        Ok(fields) => with_value(arguments, via, node, move |value| {
+        Ok(fields) => with_part(arguments, via, node, move |value| {
             let value = value.unwrap_or_default();
-            Reply::Array(fields.iter().map(|field| Reply::Integer(field.get(&value))).collect())
+            Reply::Array(fields.iter().map(|field| Reply::Integer(field.get(value))).collect())
         }),
         Err(refused) => refused.into_step(node),
     }

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
+use crate::request::values::with_string;
 use crate::resp::Reply;
 
 const DIGEST_BYTES: usize = 16;
@@ -54,12 +55,13 @@ impl Comparison {
 
 pub(super) fn delex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let is_wanted = match (arguments.len(), keys.value(key, CellKind::Value, b"")?) {
-        (2 | 4, (None, _)) => false,
+    let is_wanted = match (arguments.len(), keys.size(key)?.0) {
+        (2 | 4, None) => false,
         (2, _) => true,
-        (4, (Some(CellKind::Value), value)) => {
+        (4, Some(CellKind::Value)) => {
             let unknown = || Reply::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
-            Comparison::at(arguments, 2).ok_or_else(unknown)?.holds(value.as_deref(), arguments)?
+            let comparison = Comparison::at(arguments, 2).ok_or_else(unknown)?;
+            with_string(keys, key, |value| comparison.holds(value, arguments))??
         }
         (4, _) => return Err(Reply::error("ERR Key should be of string type if conditions are specified").into()),
         _ => return Err(Reply::wrong_number_of_arguments("delex").into()),

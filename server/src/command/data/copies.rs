@@ -4,12 +4,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use replica::{Answer, Capabilities, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
+use replica::{Answer, Capabilities, Found, Keys, Namespace, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::renames;
+use crate::command::data::sizes;
 use crate::command::limits::{check_cells_of, check_name};
 use crate::command::reach::reach_key;
+use crate::command::requests::read_on_keys;
 use crate::command::requests::{RequestOptions, call, call_across, call_on, call_on_stored, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -341,22 +343,22 @@ fn object(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if !matches!(sub.as_str(), "ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ") {
         return subcommands::unknown(arguments).into();
     }
+    if sub == "ENCODING" {
+        return read_on_keys(arguments.get(2), arguments, via, node, &|keys| sizes::encoding(arguments.get(2), keys));
+    }
     let policy = node.config.eviction();
     let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
-    read(via, node, arguments.get(2), Read::All, move |found| {
-        let Some(dump) = Dump::of(&found) else { return Reply::Null };
-        match sub.as_str() {
-            "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
-            "REFCOUNT" => Reply::Integer(1),
-            "IDLETIME" if policy.is_lfu() => Reply::error(
-                "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-            ),
-            "IDLETIME" => Reply::Integer((used / 1_000) as i64),
-            _ if policy.is_lfu() => Reply::Integer(used as i64),
-            _ => Reply::error(
-                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-            ),
-        }
+    read(via, node, arguments.get(2), Read::Summary, move |found| match sub.as_str() {
+        _ if found.kind.is_none() => Reply::Null,
+        "REFCOUNT" => Reply::Integer(1),
+        "IDLETIME" if policy.is_lfu() => Reply::error(
+            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+        ),
+        "IDLETIME" => Reply::Integer((used / 1_000) as i64),
+        _ if policy.is_lfu() => Reply::Integer(used as i64),
+        _ => Reply::error(
+            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+        ),
     })
 }
 
@@ -374,24 +376,11 @@ fn memory(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
             Reply::map(numbers.map(|(name, bytes)| (Reply::bulk(name), Reply::Integer(bytes as i64)))).into()
         }
         3 | 5 if is_usage && (arguments.len() == 3 || arguments.is(3, "SAMPLES")) => {
-            let key = arguments.get(2).len();
-            read(via, node, arguments.get(2), Read::All, move |found| match found.kind {
-                None | Some(CellKind::Deadline | CellKind::Note) => Reply::Null,
-                // Each cell stores its key, name and values, plus about twenty bytes.
-                Some(_) => {
-                    Reply::count(found.cells.iter().map(|(id, cell)| key + id.name.len() + 20 + bytes_of(cell)).sum())
-                }
+            read_on_keys(arguments.get(2), arguments, via, node, &|keys| {
+                sizes::usage(arguments.get(2), arguments.is(4, "0"), keys)
             })
         }
         _ if is_usage => subcommands::wrong_arity(arguments).into(),
         _ => subcommands::unknown(arguments).into(),
     }
-}
-
-fn bytes_of(cell: &replica::CellState) -> usize {
-    let values = cell.live.iter().map(|(_, entry)| match &entry.content {
-        crdt::Content::Value { bytes, .. } => bytes.len(),
-        _ => 8,
-    });
-    values.sum()
 }

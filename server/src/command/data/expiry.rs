@@ -98,8 +98,7 @@ impl ExpiryUnit {
 
 /// Returns a key's expiry time, in Unix milliseconds.
 pub(crate) fn expiry_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
-    let found = keys.read(key, &Read::Summary)?;
-    Ok(found.kind.and(found.deadline_ms))
+    Ok(keys.expiry_ms(key)?)
 }
 
 /// Sets a key's expiry time.

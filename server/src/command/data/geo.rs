@@ -1,11 +1,14 @@
 //! Geospatial commands. Locations are members of a sorted set with Redis' 52-bit geohash scores, so all sorted-set
 //! commands work on them.
 
+pub(crate) mod nearby;
+
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Operation, Read};
+use replica::{Answer, ByteString, Capabilities, CellId, CellKind, CellState, Operation, Read};
 
 use crate::acl::Access;
+use crate::command::data::geo::nearby::{Centre, Hit, Order, Query};
 use crate::command::data::sorted::{put, zadd};
 use crate::command::limits::{check_member, check_name};
 use crate::command::requests::{RequestOptions, read_kind, request};
@@ -187,19 +190,6 @@ enum Form {
     RadiusReadOnly,
 }
 
-/// The centre of a search.
-enum Centre {
-    Location(Place),
-    Member(Vec<u8>),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
-    None,
-    Nearest,
-    Farthest,
-}
-
 /// The destination key of a search, and the scores to store.
 struct Target {
     key: Vec<u8>,
@@ -208,15 +198,12 @@ struct Target {
 }
 
 struct Search {
-    centre: Centre,
-    area: Area,
+    query: Query,
     /// The length in metres of the unit for distances in the reply.
     unit_m: f64,
     with_coordinates: bool,
     with_distance: bool,
     with_score: bool,
-    order: Order,
-    count: Option<usize>,
     target: Option<Target>,
 }
 
@@ -326,7 +313,8 @@ impl Search {
         if count.is_some() && order == Order::None && !any {
             order = Order::Nearest;
         }
-        Ok(Self { centre, area, unit_m: metres, with_coordinates, with_distance, with_score, order, count, target })
+        let query = Query { centre, area, order, count: count.unwrap_or(usize::MAX) };
+        Ok(Self { query, unit_m: metres, with_coordinates, with_distance, with_score, target })
     }
 
     fn run(self, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {
@@ -335,47 +323,20 @@ impl Search {
             return refused.into();
         }
         let options = RequestOptions::of(session);
-        let all = request(session, node, key, Operation::Read(Read::All));
-        Step::ask_one(all, move |answer, node| {
+        let read = if node.peers.all_have(Capabilities::PATCHES) { self.query.to_read(key) } else { Read::All };
+        Step::ask_one(request(session, node, key, Operation::Read(read)), move |answer, node| {
             let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
-            self.hits(&found).map_or_else(Step::Reply, |hits| self.finish(hits, &options, node))
+            self.query.hits(&found).map_or_else(Step::Reply, |hits| self.finish(hits, &options, node))
         })
-    }
-
-    fn hits(&self, found: &Found) -> Result<Vec<Hit>, Reply> {
-        match found.kind {
-            None => return Ok(Vec::new()),
-            Some(CellKind::Score) => {}
-            Some(_) => return Err(Reply::wrong_type()),
-        }
-        let centre = match &self.centre {
-            Centre::Location(location) => *location,
-            Centre::Member(member) => found
-                .cell(&CellId::score(member.clone()))
-                .and_then(location_of)
-                .ok_or_else(|| Reply::error("ERR could not decode requested zset member"))?,
-        };
-        let hit = |(member, score): (&[u8], f64)| {
-            let location = Place::of_score(score);
-            let distance_m = self.area.distance_m(centre, location)?;
-            Some(Hit { member: member.to_vec(), score, location, distance: distance_m / self.unit_m })
-        };
-        let scored = found.of(CellKind::Score).filter_map(|(name, cell)| Some((name, score_of(&cell.live)?)));
-        let mut hits: Vec<Hit> = scored.filter_map(hit).collect();
-        match self.order {
-            Order::None => hits.sort_by(|one, other| one.score.total_cmp(&other.score)),
-            Order::Nearest => hits.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
-            Order::Farthest => hits.sort_by(|one, other| other.distance.total_cmp(&one.distance)),
-        }
-        hits.truncate(self.count.unwrap_or(usize::MAX));
-        Ok(hits)
     }
 
     fn finish(self, hits: Vec<Hit>, options: &RequestOptions, node: &Arc<Node>) -> Step {
         let Some(Target { key, event, by_distance }) = &self.target else {
             return Reply::Array(hits.into_iter().map(|hit| self.show(hit)).collect()).into();
         };
-        let scored = hits.into_iter().map(|hit| (hit.member, if *by_distance { hit.distance } else { hit.score }));
+        let scored = hits
+            .into_iter()
+            .map(|hit| (hit.member, if *by_distance { hit.distance_m / self.unit_m } else { hit.score }));
         put(key, scored.collect(), event, options, node)
     }
 
@@ -385,20 +346,11 @@ impl Search {
             return member;
         }
         let mut shown = vec![member];
-        shown.extend(self.with_distance.then(|| length(hit.distance)));
+        shown.extend(self.with_distance.then(|| length(hit.distance_m / self.unit_m)));
         shown.extend(self.with_score.then_some(Reply::Integer(hit.score as i64)));
-        shown.extend(self.with_coordinates.then(|| coordinates(hit.location)));
+        shown.extend(self.with_coordinates.then(|| coordinates(Place::of_score(hit.score))));
         Reply::Array(shown)
     }
-}
-
-/// A member within the area.
-struct Hit {
-    member: Vec<u8>,
-    score: f64,
-    location: Place,
-    /// In the unit that was asked for.
-    distance: f64,
 }
 
 fn start(parsed: Result<Search, Refused>, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {

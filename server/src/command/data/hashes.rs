@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Applied, ByteString, CellId, CellKind, Found, Keys, Read, Write};
+use replica::{Applied, ByteString, CellId, CellKind, Keys, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
@@ -14,7 +14,7 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{add_integer, read_kind, read_value, write};
+use crate::command::requests::{add_integer, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -152,29 +152,26 @@ fn hdel(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     remove_members(arguments, via, node, CellKind::Field)
 }
 
-/// A field and its value.
-type Pair = (Vec<u8>, Vec<u8>);
-
-/// All fields with their values.
-fn pairs(found: &Found) -> Vec<Pair> {
-    let fields = found.of(CellKind::Field);
-    fields.filter_map(|(name, state)| Some((name.to_vec(), reading::winner(&state.live)?.into_owned()))).collect()
-}
-
-fn with_all(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, reply: fn(Vec<Pair>) -> Reply) -> Step {
-    read_kind(via, node, arguments.get(1), Read::All, CellKind::Field, move |found| reply(pairs(&found)))
+fn with_all<T: 'static>(
+    arguments: &Arguments<'_>,
+    via: Via<'_>,
+    node: &Node,
+    item: fn(&[u8], &[u8]) -> T,
+    reply: fn(Vec<T>) -> Reply,
+) -> Step {
+    read_slice(via, node, (arguments.get(1), CellKind::Field), (0, -1), item, reply)
 }
 
 fn hgetall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, Reply::map)
+    with_all(arguments, via, node, |field, value| (Reply::copied(field), Reply::copied(value)), Reply::Map)
 }
 
 fn hkeys(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, |pairs| Reply::array(pairs.into_iter().map(|(field, _)| field)))
+    with_all(arguments, via, node, |field, _| Reply::copied(field), Reply::Array)
 }
 
 fn hvals(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, |pairs| Reply::array(pairs.into_iter().map(|(_, value)| value)))
+    with_all(arguments, via, node, |_, value| Reply::copied(value), Reply::Array)
 }
 
 fn hlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

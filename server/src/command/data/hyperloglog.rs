@@ -3,10 +3,12 @@
 mod redis_format;
 mod sketch;
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Capabilities, CellId, CellKind, Found, Keys, Operation, Read};
+use replica::{Answer, Capabilities, CellId, CellKind, Found, Keys, Operation, Read};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::acl::Access;
 use crate::command::data::hyperloglog::sketch::{Hashes, Sketch, murmur};
@@ -129,13 +131,15 @@ fn new_sketch(node: &Node) -> Sketch {
 
 fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let mut siblings = siblings_of(keys, key)?;
-    if let [only] = &mut siblings[..]
-        && let Some(has_changed) = redis_format::add_to_dense(only, arguments.skip(2).map(murmur))
-    {
-        has_changed.then(|| keys.join(key, only)).transpose()?;
+    let of_dense = |value: &[u8]| redis_format::patch_of_dense(value, arguments.skip(2).map(murmur));
+    if let Some(patch) = keys.with_large_string(key, of_dense)?.flatten() {
+        let has_changed = !patch.is_empty();
+        if has_changed {
+            keys.patch(key, patch)?;
+        }
         return Ok(Reply::Integer(has_changed.into()));
     }
+    let siblings = siblings_of(keys, key)?;
     let mut sketch = merged(&siblings)?.unwrap_or_else(|| new_sketch(node));
     let (mut counts_more, mut must_write) = (siblings.is_empty(), siblings.len() != 1);
     for (is_counted, has_changed) in arguments.skip(2).map(|element| sketch.add(element)) {
@@ -145,12 +149,12 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     Ok(Reply::Integer(counts_more.into()))
 }
 
-/// Reads all keys, and continues with their union.
-fn with_union(
+/// Reads the values of all keys, and continues with the answers.
+fn with_sketches(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
-    then: impl FnOnce(Sketch, &Node) -> Step + 'static,
+    then: impl FnOnce(&[Answer], &Node) -> Result<Step, Refused> + 'static,
 ) -> Step {
     if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
         return refused.into();
@@ -162,25 +166,55 @@ fn with_union(
     }
     let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     try_ask(arguments.skip(1).map(read).collect(), move |answers, node| {
-        let mut all = new_sketch(node);
-        let united = found_in(&answers).try_for_each(|found| match found.kind {
-            Some(kind) if kind != CellKind::Value => Err(Refused::Reply(Reply::wrong_type())),
-            _ => merged(&siblings(found))?.map_or(Ok(()), |one| unite(&mut all, &one)),
-        });
-        united.map_or_else(|refused| refused.into_step(node), |()| then(all, node))
+        if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
+            return Reply::wrong_type().into();
+        }
+        then(&answers, node).unwrap_or_else(|refused| refused.into_step(node))
+    })
+}
+
+fn union(answers: &[Answer], node: &Node) -> Result<Sketch, Refused> {
+    let mut all = new_sketch(node);
+    for found in found_in(answers) {
+        if let Some(one) = merged(&siblings(found))? {
+            unite(&mut all, &one)?;
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the estimate of a union. It is cached by a hash of the values, so that no write has to invalidate it.
+fn estimate(answers: &[Answer], node: &Node) -> Result<u64, Refused> {
+    const MAX_CACHED: usize = 4_096;
+    thread_local! {
+        static ESTIMATES: RefCell<foldhash::HashMap<u64, u64>> = RefCell::default();
+    }
+    let mut hash = 0;
+    for (_, cell) in found_in(answers).flat_map(|found| found.of(CellKind::Value)) {
+        hash =
+            reading::siblings(&cell.live).iter().fold(!hash, |hash, sibling| xxh3_64_with_seed(&sibling.value, hash));
+    }
+    ESTIMATES.with_borrow_mut(|cached| {
+        if let Some(estimate) = cached.get(&hash) {
+            return Ok(*estimate);
+        }
+        if cached.len() == MAX_CACHED {
+            cached.clear();
+        }
+        Ok(*cached.entry(hash).or_insert(union(answers, node)?.estimate()))
     })
 }
 
 fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_union(arguments, session, node, |all, _| Reply::Integer(all.estimate() as i64).into())
+    with_sketches(arguments, session, node, |answers, node| Ok(Reply::Integer(estimate(answers, node)? as i64).into()))
 }
 
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let to = arguments.get(1).to_vec();
     let options = RequestOptions::of(session);
-    with_union(arguments, session, node, move |all, node| {
-        let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
-        call_at(&to, &Call::Command(put.into()), &options, node)
+    with_sketches(arguments, session, node, move |answers, node| {
+        let put = [b"DOT.PFJOIN".to_vec(), to.clone(), union(answers, node)?.to_bytes()].map(replica::ByteString);
+        Ok(call_at(&to, &Call::Command(put.into()), &options, node))
     })
 }
 

@@ -10,6 +10,7 @@ use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::limits::check_name;
 use crate::command::requests::read_kind;
+use crate::command::requests::read_slice;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -271,8 +272,14 @@ fn lrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    let read = Read::Slice { kind: CellKind::Item, from, to };
-    read_kind(via, node, arguments.get(1), read, CellKind::Item, |found| Reply::Array(element_replies(&found)))
+    read_slice(
+        via,
+        node,
+        (arguments.get(1), CellKind::Item),
+        (from, to),
+        |_, element| Reply::copied(element),
+        Reply::Array,
+    )
 }
 
 fn element_replies(found: &replica::Found) -> Vec<Reply> {

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read, Write};
+use replica::{ByteString, CellId, CellKind, CellState, Found, Keys, Read, Write};
 
 use crate::acl::Access;
+use crate::command::data::operands::{self, members_of};
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{RequestOptions, found_in, read_kind, read_value, request, try_ask, write};
+use crate::command::requests::{RequestOptions, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -25,6 +26,7 @@ use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
+use crate::request::values::size;
 use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
@@ -93,12 +95,8 @@ pub(super) fn remove_members(arguments: &Arguments<'_>, via: Via<'_>, node: &Nod
     }
 }
 
-fn members(found: &Found) -> Vec<Vec<u8>> {
-    found.of(CellKind::Member).map(|(name, _)| name.to_vec()).collect()
-}
-
 fn smembers(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    read_kind(via, node, arguments.get(1), Read::All, CellKind::Member, |found| Reply::set(members(&found)))
+    read_slice(via, node, (arguments.get(1), CellKind::Member), (0, -1), |member, _| Reply::copied(member), Reply::Set)
 }
 
 fn is_member(cell: Option<&CellState>) -> Reply {
@@ -207,7 +205,7 @@ pub(crate) fn draw_random(
     draws: Draws,
     rng: &mut fastrand::Rng,
 ) -> Result<Vec<(Vec<u8>, f64)>, Refused> {
-    let exists = of_kind(keys, key, kind, &Read::Summary)?.kind.is_some();
+    let exists = size(keys, key, kind)? > 0;
     let len = if exists { keys.places(key, kind)? } else { 0 };
     if len == 0 {
         return Ok(Vec::new());
@@ -272,23 +270,34 @@ pub(super) enum SetOp {
 }
 
 impl SetOp {
-    fn apply(self, mut sets: impl Iterator<Item = BTreeSet<Vec<u8>>>) -> BTreeSet<Vec<u8>> {
-        let first = sets.next().unwrap_or_default();
-        sets.fold(first, |result, set| match self {
-            SetOp::Intersection => result.into_iter().filter(|member| set.contains(member)).collect(),
-            SetOp::Union => result.into_iter().chain(set).collect(),
-            SetOp::Difference => result.into_iter().filter(|member| !set.contains(member)).collect(),
-        })
+    /// Returns the members of the result in name order.
+    fn apply(self, sets: &[Found]) -> Vec<&[u8]> {
+        let mut result: Vec<&[u8]> = sets.iter().take(1).flat_map(members_of).collect();
+        if self == SetOp::Union {
+            result.extend(sets.iter().skip(1).flat_map(members_of));
+            result.sort();
+            result.dedup();
+            return result;
+        }
+        for set in sets.iter().skip(1) {
+            let mut members = members_of(set).peekable();
+            result.retain(|member| {
+                while members.next_if(|other| other < member).is_some() {}
+                (members.peek() == Some(member)) == (self == SetOp::Intersection)
+            });
+        }
+        result
     }
 }
 
-/// Reads all the sets, and continues with their combination.
+/// Reads the sets, and continues with their combination.
 fn combine(
     sources: &[&[u8]],
     op: SetOp,
+    destination: Option<&[u8]>,
     session: &Session,
     node: &Arc<Node>,
-    then: impl FnOnce(BTreeSet<Vec<u8>>, &Node) -> Step + 'static,
+    then: impl FnOnce(Vec<&[u8]>, &Node) -> Step + 'static,
 ) -> Step {
     if let Some(refused) = sources.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
@@ -299,18 +308,20 @@ fn combine(
         let is_minuend = *at == 0 && op == SetOp::Difference;
         is_minuend || seen.insert(**key)
     });
-    let requests = sources.map(|(_, key)| request(session, node, key, Operation::Read(Read::All))).collect();
-    try_ask(requests, move |answers, node| {
-        if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Member)) {
+    let sources: Vec<&[u8]> = sources.map(|(_, key)| *key).collect();
+    operands::read(&sources, op, destination, session, node, move |sets, node| {
+        if sets.iter().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Member)) {
             return Reply::wrong_type().into();
         }
-        then(op.apply(found_in(&answers).map(|found| members(found).into_iter().collect())), node)
+        then(op.apply(&sets), node)
     })
 }
 
 fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
     let sources: Vec<&[u8]> = arguments.skip(1).collect();
-    combine(&sources, op, session, node, |members, _| Reply::set(members).into())
+    combine(&sources, op, None, session, node, |members, _| {
+        Reply::Set(members.into_iter().map(Reply::copied).collect()).into()
+    })
 }
 
 fn sinter(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -337,7 +348,7 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         Ok(parsed) => parsed,
         Err(refused) => return refused.into(),
     };
-    combine(&sources, SetOp::Intersection, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
+    combine(&sources, SetOp::Intersection, None, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
 /// Parses `numkeys key .. [LIMIT n]` into the keys and the maximum to count.
@@ -376,9 +387,9 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: Set
         SetOp::Union => "sunionstore",
         SetOp::Difference => "sdiffstore",
     };
-    combine(&sources, op, session, node, move |members, node| {
+    combine(&sources, op, Some(arguments.get(1)), session, node, move |members, node| {
         let count = members.len();
-        options.store(&to, event, Contents::Set(members.into_iter().map(ByteString).collect()), count, node)
+        options.store(&to, event, Contents::Set(members.into_iter().map(ByteString::from).collect()), count, node)
     })
 }
 

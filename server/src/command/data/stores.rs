@@ -7,15 +7,15 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Capabilities, Failure, Found, Keys, Namespace, Operation, Read, Request, Write};
 use serde::{Deserialize, Serialize};
 
+use crate::command::data::operands;
 use crate::command::execute::session_of_call;
 use crate::command::reach::reads_other_slots;
-use crate::command::requests::{RequestOptions, call_on_stored, request, request_with, try_ask};
+use crate::command::requests::{RequestOptions, call_on_stored, read_call, request, request_with, try_ask};
 use crate::command::spec::registry::{reentry, resolve};
 use crate::command::spec::{Command, Handler};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::{Call, decode_reply, encode_command};
-use crate::request::error::refusal;
+use crate::request::call::{Call, encode_command};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
 use crate::resp::Reply;
@@ -55,6 +55,16 @@ pub(crate) fn in_one_step(
     let Step::Ask(reads, _) = &step else { return step };
     let has_other_patterns = reads_other_slots(arguments, session.database, node);
     let Some(key) = command.stored_key(arguments) else {
+        if operands::are_in_one_partition(command, reads) && node.peers.all_have(Capabilities::CAUSAL_ORDER) {
+            // The summaries name the keys of the joined call.
+            let call = request(
+                session,
+                node,
+                Namespace::split(&reads[0].key).1,
+                Operation::Read(Read::Call(encode_command(arguments))),
+            );
+            return read_call([&reads[..], &[call]].concat());
+        }
         let has_own_patterns = command.name.starts_with("SORT")
             && !has_other_patterns
             && arguments.skip(2).any(|word| word.contains(&b'*'));
@@ -85,10 +95,7 @@ pub(crate) fn in_one_step(
 /// Executes a `SORT` whose patterns name keys of its own slot. A read without a key may use any of its partition.
 fn sort_in_one_state(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Step {
     let read = request(session, node, arguments.get(1), Operation::Read(Read::Call(encode_command(arguments))));
-    Step::ask_one(Request { key: Vec::new(), ..read }, |answer, node| match answer {
-        Answer::Found(found) => decode_reply(&found.said.0).into(),
-        other => refusal(&other, node).into(),
-    })
+    read_call(vec![Request { key: Vec::new(), ..read }])
 }
 
 fn wanted_by(request: &Request) -> Option<Wanted> {

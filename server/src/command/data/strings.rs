@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use crdt::Decimal;
 use crdt::rules::number;
-use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
+use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Patch, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::comparisons::{Comparison, delex, digest_of};
 use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry, remove_expiry};
-use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{add_integer, ask_each, call, names_if_missed, notify_misses, read_value, write};
+use crate::command::limits::{check_name, check_value, check_value_len};
+use crate::command::requests::{
+    add_integer, ask_each, call, count_read, names_if_missed, notify_misses, read_on_keys, read_value, write,
+};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -25,7 +27,7 @@ use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused, refusal_of};
 use crate::request::flow::Step;
-use crate::request::values::{exists, string, winner};
+use crate::request::values::{exists, string, winner, with_string};
 use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
@@ -164,6 +166,16 @@ pub(super) fn with_value(
     read_value(via, node, (arguments.get(1), CellKind::Value, b""), reply)
 }
 
+/// As [`with_value`], for a reply about a part of the value. The command goes to the value, rather than the value to the command.
+pub(super) fn with_part(
+    arguments: &Arguments<'_>,
+    via: Via<'_>,
+    node: &Arc<Node>,
+    reply: impl Fn(Option<&[u8]>) -> Reply,
+) -> Step {
+    read_on_keys(arguments.get(1), arguments, via, node, &|keys| with_string(keys, arguments.get(1), &reply))
+}
+
 fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     with_value(arguments, via, node, Reply::from)
 }
@@ -173,7 +185,7 @@ fn digest(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 }
 
 fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_value(arguments, via, node, |value| Reply::count(value.map_or(0, |value| value.len())))
+    with_part(arguments, via, node, |value| Reply::count(value.map_or(0, <[u8]>::len)))
 }
 
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
@@ -259,9 +271,9 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments, 3)?;
     let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "set")?;
-    let before = if options.returns_old || options.comparison.is_some() { string(keys, key)? } else { None };
+    let before = if options.returns_old { string(keys, key)? } else { None };
     let is_refused = match options.comparison {
-        Some(comparison) => !comparison.holds(before.as_deref(), arguments)?,
+        Some(comparison) => !with_string(keys, key, |value| comparison.holds(value, arguments))??,
         None => options.refuses(keys, key)?,
     };
     if !is_refused {
@@ -293,7 +305,7 @@ fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
 }
 
 fn delifeq(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let is_equal = string(keys, arguments.get(1))?.as_deref() == Some(arguments.get(2));
+    let is_equal = with_string(keys, arguments.get(1), |value| value == Some(arguments.get(2)))?;
     if is_equal {
         keys.apply(arguments.get(1), &Write::RemoveKey)?;
     }
@@ -362,6 +374,19 @@ fn mget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if let Err(refused) = arguments.skip(1).try_for_each(|key| check_name(node, key)) {
         return refused.into();
     }
+    if let Via::Call(call) = via {
+        let mut values = Vec::with_capacity(arguments.len() - 1);
+        for key in arguments.skip(1) {
+            match call.value(key, CellKind::Value, b"") {
+                Ok((kind, value)) => {
+                    count_read(kind.is_some(), call.database(), key, node);
+                    values.push(value.into());
+                }
+                Err(failure) => return refusal_of(&failure, node).into(),
+            }
+        }
+        return Reply::Array(values).into();
+    }
     // A key that is named again and again is read once.
     let mut keys = Vec::with_capacity(arguments.len() - 1);
     let mut distinct = foldhash::HashMap::default();
@@ -429,25 +454,28 @@ fn msetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
     Ok(Reply::Integer(1))
 }
 
-/// Writes a value that was computed from the winner in its place. Other siblings stay, and so does the TTL.
-pub(crate) fn replace(keys: &mut Keys<'_, '_>, key: &[u8], value: Vec<u8>, node: &Node) -> Result<(), Refused> {
-    check_value(node, &value)?;
-    Ok(keys.edit(key, &value)?)
+/// Changes the winner of a string. Other siblings stay, and so does the TTL.
+pub(super) fn patch(keys: &mut Keys<'_, '_>, key: &[u8], patch: Patch, node: &Node) -> Result<(), Refused> {
+    check_value_len(node, patch.end())?;
+    Ok(keys.patch(key, patch)?)
+}
+
+fn length(keys: &Keys<'_, '_>, key: &[u8]) -> Result<usize, Refused> {
+    with_string(keys, key, |value| value.map_or(0, <[u8]>::len))
 }
 
 fn append(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let mut value = string(keys, arguments.get(1))?.unwrap_or_default();
-    value.extend_from_slice(arguments.get(2));
-    let len = value.len();
-    replace(keys, arguments.get(1), value, node)?;
-    Ok(Reply::count(len))
+    let (key, added) = (arguments.get(1), arguments.get(2));
+    let len = length(keys, key)?;
+    patch(keys, key, Patch::at(len, added), node)?;
+    Ok(Reply::count(len + added.len()))
 }
 
 fn getrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    with_value(arguments, via, node, move |value| {
+    with_part(arguments, via, node, move |value| {
         let value = value.unwrap_or_default();
         Reply::copied(&value[range_of(value.len(), from, to)])
     })
@@ -471,19 +499,16 @@ pub(crate) fn clamp_range(len: usize, from: i64, to: i64) -> std::ops::Range<usi
 fn setrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let offset = arguments.integer(2)?;
     let offset = usize::try_from(offset).map_err(|_| Reply::error("ERR offset is out of range"))?;
-    let (key, patch) = (arguments.get(1), arguments.get(3));
-    let mut value = string(keys, key)?.unwrap_or_default();
-    if patch.is_empty() {
-        return Ok(Reply::count(value.len()));
+    let (key, bytes) = (arguments.get(1), arguments.get(3));
+    let len = length(keys, key)?;
+    if bytes.is_empty() {
+        return Ok(Reply::count(len));
     }
     let limit = node.config.max_value_bytes.get();
-    let end = offset.checked_add(patch.len()).filter(|end| *end as u64 <= limit);
+    let end = offset.checked_add(bytes.len()).filter(|end| *end as u64 <= limit);
     let end = end.ok_or_else(|| Reply::error("ERR string exceeds maximum allowed size (max-value-bytes)"))?;
-    value.resize(value.len().max(end), 0);
-    value[offset..end].copy_from_slice(patch);
-    let len = value.len();
-    replace(keys, key, value, node)?;
-    Ok(Reply::count(len))
+    patch(keys, key, Patch::at(offset, bytes), node)?;
+    Ok(Reply::count(len.max(end)))
 }
 
 fn incr(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -546,7 +571,7 @@ pub(crate) fn add_float(
             keys.expire_field(key, &cell.name, field_ms)?;
         }
     }
-    Ok(winner(&keys.read(key, &Read::Cells(vec![cell.clone()]))?, &cell).unwrap_or_default())
+    Ok(keys.value(key, cell.kind, &cell.name)?.1.unwrap_or_default())
 }
 
 /// Adds to a number so that concurrent increments add up.
@@ -560,12 +585,13 @@ pub(crate) fn increment(
     before: &[u8],
     by: &[u8],
 ) -> Result<bool, Refused> {
-    let decimal = |text| std::str::from_utf8(text).ok()?.parse::<Decimal>().ok();
+    let decimal =
+        |text| parse_integer(text).map(Decimal::from).or_else(|| std::str::from_utf8(text).ok()?.parse().ok());
     let exact = decimal(by).filter(|by| decimal(before).is_none_or(|before| before.checked_add(*by).is_some()));
-    let are_finite = number::parse(before).and(number::parse(by)).is_some();
-    let merges = || are_finite && !keys.is_alone() && node.peers.all_have(Capabilities::LABELS);
+    let are_finite = || number::parse(before).and(number::parse(by)).is_some();
+    let merges = || are_finite() && !keys.is_alone() && node.peers.all_have(Capabilities::LABELS);
     match exact {
-        Some(by) if Decimal::canonical(before).is_some() || merges() => {
+        Some(by) if parse_integer(before).is_some() || Decimal::canonical(before).is_some() || merges() => {
             keys.apply(key, &Write::IncrementBy(cell.clone(), by))?;
         }
         None if merges() => keys.add_inexact(key, cell, by)?,

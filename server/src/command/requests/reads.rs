@@ -11,6 +11,7 @@ use crate::command::requests::{ask, found_in, request, request_with, values_only
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, encode_command};
+use crate::request::error::Done;
 use crate::request::error::{refusal, refusal_of};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
@@ -20,6 +21,8 @@ use crate::resp::Reply;
 
 /// Above this encoded size, the reply to a read is built on another thread.
 const LARGE_REPLY_BYTES: usize = 1024 * 1024;
+/// The first capacity of a reply with the items of a collection.
+const USUAL_ITEMS: usize = 16;
 
 /// Reads a key.
 pub(crate) fn read(
@@ -99,7 +102,7 @@ pub(crate) fn read_at_once(
 
 /// Counts a hit or a miss, and notifies `keymiss`.
 #[inline]
-fn count_read(exists: bool, database: Namespace, key: &[u8], node: &Node) {
+pub(crate) fn count_read(exists: bool, database: Namespace, key: &[u8], node: &Node) {
     node.stats.read(exists);
     if !exists && let Some(key) = node.notifications.if_missed(&database.stored(key)) {
         node.notifications.tell("keymiss", &key, node);
@@ -212,16 +215,86 @@ fn send_value_read(
     })
 }
 
+/// Runs the rest of a read-only handler on its key, which [takes the command there](forward_read) if need be.
+pub(crate) fn read_on_keys(
+    key: &[u8],
+    arguments: &Arguments<'_>,
+    via: Via<'_>,
+    node: &Arc<Node>,
+    work: &dyn Fn(&Keys<'_, '_>) -> Done,
+) -> Step {
+    match via {
+        Via::Session(session) => forward_read_with(key, arguments, session, node, &|keys| {
+            work(keys).or_else(|refused| refused.into_reply(node))
+        }),
+        Via::Call(call) => call.run(node, &|keys| {
+            // The sender of a forwarded read counts it.
+            if !keys.may_only_look() {
+                count_read(keys.size(key)?.0.is_some(), keys.namespace().unwrap_or_default(), key, node);
+            }
+            work(keys)
+        }),
+    }
+}
+
+/// Reads the cells between two indexes of a collection that must have type `kind`. `item` gets the name and the value of each.
+pub(crate) fn read_slice<T: 'static>(
+    via: Via<'_>,
+    node: &Node,
+    (key, kind): (&[u8], CellKind),
+    (from, to): (i64, i64),
+    item: fn(&[u8], &[u8]) -> T,
+    reply: fn(Vec<T>) -> Reply,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let database = via.database();
+    let finish = move |own_kind: Option<CellKind>, items| {
+        if own_kind.is_none_or(|own| own == kind) { reply(items) } else { Reply::wrong_type() }
+    };
+    let on_keys = |keys: &Keys<'_, '_>| {
+        let mut items = Vec::with_capacity(USUAL_ITEMS);
+        let own_kind = keys.slice(key, kind, (from, to), &mut |name, value| items.push(item(name, value)))?;
+        count_read(own_kind.is_some(), database, key, node);
+        Ok(finish(own_kind, items))
+    };
+    let session = match via {
+        Via::Call(call) => return call.run(node, &|keys| Ok(on_keys(keys)?)),
+        Via::Session(session) => session,
+    };
+    if let Some(outcome) = direct::read(session, node, key, Exposure::Values, on_keys) {
+        return outcome.unwrap_or_else(|failure| refusal_of(&failure, node)).into();
+    }
+    let read = if (from, to) == (0, -1) { Read::All } else { Read::Slice { kind, from, to } };
+    send_read(values_only(request(session, node, key, Operation::Read(read))), node, move |found| {
+        let items =
+            found.of(kind).map(|(name, cell)| item(name, &crdt::reading::winner(&cell.live).unwrap_or_default()));
+        finish(found.kind, items.collect())
+    })
+}
+
 /// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
 /// back, not the key's contents.
 pub(crate) fn forward_read(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    forward_read_with(key, arguments, session, node, &|keys| execute_command(arguments, keys, node))
+}
+
+/// As [`forward_read`], with the way to `execute` the command on the direct route.
+fn forward_read_with(
+    key: &[u8],
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+    execute: &dyn Fn(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
+) -> Step {
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
     let mut exists = false;
     let work = |keys: &mut Keys<'_, '_>| {
         exists = keys.size(key)?.0.is_some();
-        execute_command(arguments, keys, node)
+        execute(keys)
     };
     if let Some(reply) =
         direct::call(direct::Call { keys: &[key], is_cross_slot: false, may_write: false }, session, node, work)

@@ -102,13 +102,18 @@ local function load(library, register)
     library()
     redis.register_function, dispatch = nil, before
 end
--- The library runs anew for each call, so that its variables keep nothing.
+-- The functions of each library that has run, while the interpreter keeps it compiled.
+local functions_of = setmetatable({}, {__mode = 'k'})
 local function call_function(library, name, keys, others)
-    local callback
-    load(library, function(first, second)
-        if type(first) == 'table' then first, second = rawget(first, 'function_name'), rawget(first, 'callback') end
-        if first == name then callback = second end
-    end)
+    if not functions_of[library] then
+        local functions = {}
+        load(library, function(first, second)
+            if type(first) == 'table' then first, second = rawget(first, 'function_name'), rawget(first, 'callback') end
+            functions[first] = second
+        end)
+        functions_of[library] = functions
+    end
+    local callback = functions_of[library][name]
     if not callback then error('Function not found', 0) end
     return (callback(keys, others))
 end

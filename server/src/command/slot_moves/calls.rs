@@ -1,7 +1,8 @@
 //! The steps of a [transfer](super::transfer) on a partition's coordinator. Keys go by their stored names, and no keyspace event is notified.
 
 use replica::{
-    ByteString, Cargo, CellId, CellKind, Context, Failure, Keys, Namespace, Operation, PartitionId, Read, Write,
+    ByteString, Cargo, CellId, CellKind, Context, Failure, Keys, Namespace, Operation, PartitionId, Read, Retraction,
+    Write,
 };
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,7 @@ use crate::resp::Reply;
 /// The keys that one call looks at, and the loans that it lists.
 const LISTED_KEYS: usize = 1_024;
 const LISTED_LOANS: u32 = 256;
+const LISTED_RETRACTION_BYTES: usize = 32 * 1024;
 
 /// A page of one key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,6 +24,7 @@ pub(super) struct Piece {
     pub(super) removal: Removal,
     pub(super) cargo: Cargo,
     groups: groups::Progress,
+    retractions: Vec<Retraction>,
 }
 
 /// The result of a probe: the ledger's state, and those of the keys that the partition stores.
@@ -75,15 +78,22 @@ pub(super) enum TransferCall {
     Borrow(PartitionId, Vec<Piece>),
     EndLoans(Vec<loans::Loan>),
     DropGains,
+    /// Returns some retractions after a name.
+    Retractions(ByteString),
+    /// Applies some retractions, and removes those with these names.
+    EndRetractions(Vec<Retraction>, Vec<ByteString>),
 }
 
 impl TransferCall {
     pub(super) fn to_operation(&self, period: Period) -> Operation {
         let call = Call::Transfer(encode(&(period, self)).into()).encode();
         match self {
-            Self::List(_) | Self::Probe(..) | Self::Export { .. } | Self::Inspect | Self::Count(_) => {
-                Operation::Read(Read::Call(call))
-            }
+            Self::List(_)
+            | Self::Probe(..)
+            | Self::Export { .. }
+            | Self::Inspect
+            | Self::Count(_)
+            | Self::Retractions(_) => Operation::Read(Read::Call(call)),
             _ => Operation::Write(Write::Call(call)),
         }
     }
@@ -111,7 +121,8 @@ pub(crate) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Resu
         }
         TransferCall::Probe(scope, names) => encode(&probe(scope, names, keys)?),
         TransferCall::Export { names, after, max_bytes, is_loan } => {
-            let pieces = (is_loan || may_export(&names, keys)?).then(|| export(names, after, max_bytes, keys, node));
+            let pieces =
+                (is_loan || may_export(&names, keys)?).then(|| export(names, after, max_bytes, is_loan, keys, node));
             encode(&pieces.transpose()?)
         }
         TransferCall::Inspect => encode(&inspect(keys)?),
@@ -136,6 +147,11 @@ pub(crate) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Resu
             encode(&all.iter().try_for_each(|loan| loans::end(&loan.name.0, &loan.cell, keys))?)
         }
         TransferCall::DropGains => encode(&Gains::remove(keys)?),
+        TransferCall::Retractions(after) => encode(&keys.retractions_after(&after.0, LISTED_RETRACTION_BYTES)?),
+        TransferCall::EndRetractions(applied, names) => {
+            applied.iter().try_for_each(|retraction| keys.retract(retraction))?;
+            encode(&keys.remove_retractions(names)?)
+        }
     };
     keys.take_notes();
     Ok(Reply::bulk(result))
@@ -184,19 +200,28 @@ fn export(
     names: Vec<ByteString>,
     mut after: Option<CellId>,
     max_bytes: usize,
+    is_loan: bool,
     keys: &Keys<'_, '_>,
     node: &Node,
 ) -> Result<Vec<Piece>, Failure> {
     let mut pieces = Vec::new();
     let mut bytes = 0;
     for name in names {
-        let mut cargo = keys.export(&name.0, after.take().as_ref(), max_bytes)?;
+        let retractions = if is_loan { Vec::new() } else { keys.retractions_of(&name.0, max_bytes)? };
+        let retracted_bytes: usize = retractions.iter().map(Retraction::size_bytes).sum();
+        bytes += retracted_bytes;
+        // The cells follow the last retraction.
+        let may_retract_more = retracted_bytes >= max_bytes.max(1);
+        let mut cargo =
+            if may_retract_more { Cargo::default() } else { keys.export(&name.0, after.take().as_ref(), max_bytes)? };
         // Each change repeats the key.
         bytes += cargo.size_bytes() + cargo.cells.len() * name.0.len();
-        let is_partial = cargo.next.is_some();
+        let is_partial = may_retract_more || cargo.next.is_some();
         let cells = cargo.removals();
         let groups = groups::export(&name.0, &mut cargo, keys, node)?;
-        pieces.push(Piece { removal: Removal { name, cells, is_partial }, cargo, groups });
+        let removal =
+            Removal { name, cells, is_partial, retractions: retractions.iter().map(Retraction::name).collect() };
+        pieces.push(Piece { removal, cargo, groups, retractions });
         if is_partial || bytes >= max_bytes {
             break;
         }
@@ -219,8 +244,13 @@ fn deliver(
         return Ok(false);
     }
     let has_loans = !loans::list(1, keys)?.is_empty();
-    for Piece { removal, cargo, groups } in pieces {
+    for Piece { removal, cargo, groups, retractions } in pieces {
         let name = &removal.name.0;
+        for retraction in &retractions {
+            // A void delivery does not undo this. It is kept for entries that are still on their way from a third partition.
+            keys.retract(retraction)?;
+            keys.put_retraction(retraction)?;
+        }
         let import_cells = |cargo, keys: &mut Keys<'_, '_>| {
             if has_loans { loans::import_instead(source, name, cargo, keys) } else { keys.import(name, &cargo) }
         };
@@ -239,7 +269,7 @@ fn borrow(
     keys: &mut Keys<'_, '_>,
     node: &Node,
 ) -> Result<(), Failure> {
-    for Piece { removal, cargo, groups } in pieces {
+    for Piece { removal, cargo, groups, .. } in pieces {
         let name = &removal.name.0;
         let import_cells = |cargo, keys: &mut Keys<'_, '_>| loans::borrow(source, name, cargo, keys);
         gains.count(name, keys, |keys| groups::import(name, cargo, groups, keys, node, import_cells))?;
@@ -248,7 +278,10 @@ fn borrow(
 }
 
 fn remove(removals: &[Removal], gains: &mut Gains, keys: &mut Keys<'_, '_>, node: &Node) -> Result<(), Failure> {
-    for Removal { name, cells, is_partial } in removals {
+    for Removal { name, cells, is_partial, retractions } in removals {
+        if !retractions.is_empty() {
+            keys.remove_retractions(retractions.clone())?;
+        }
         if *is_partial && cells.iter().any(|(cell, _)| cell.kind == CellKind::Entry) {
             groups::detach(&name.0, cells, keys, node)?;
         }

@@ -65,6 +65,8 @@ pub(super) struct Removal {
     pub(super) cells: Vec<(CellId, Observed)>,
     /// Whether more cells of the key follow.
     pub(super) is_partial: bool,
+    /// The names of its retractions.
+    pub(super) retractions: Vec<ByteString>,
 }
 
 #[derive(Serialize, Deserialize)]

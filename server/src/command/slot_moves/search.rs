@@ -99,7 +99,7 @@ impl<'n> Searcher<'n> {
                 bytes = 0;
             }
         }
-        Ok(())
+        if events.is_empty() { Ok(()) } else { self.mover.forward_retractions(source).await }
     }
 
     async fn transfer(&self, source: PartitionId, target: PartitionId, names: Vec<ByteString>) -> Result<(), Failed> {
@@ -114,6 +114,19 @@ impl<'n> Searcher<'n> {
             }
         }
         Ok(())
+    }
+
+    /// Forwards the retractions of a partition's strays. With `ends_others` it [ends](Mover::end_retractions) the rest.
+    pub(crate) async fn settle_retractions(&self, partition: PartitionId, ends_others: bool) -> Result<(), Failed> {
+        let node = self.mover.node;
+        if node.slots.version() > 0 {
+            self.mover.forward_retractions(partition).await?;
+        }
+        if !ends_others {
+            return Ok(());
+        }
+        let is_home = |name: &[u8]| !node.slot_moves.strays.is_stray(name, partition, &node.slots.known());
+        self.mover.end_retractions(partition, is_home, |name| node.slots.known().has_moved(name)).await
     }
 
     /// See [`Mover::repair`].

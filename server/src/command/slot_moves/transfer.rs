@@ -225,7 +225,7 @@ impl<'n, T: Transport> Mover<'n, T> {
             return Ok(again);
         };
         let rest = Rest::after(&pieces);
-        pieces.retain(|piece| !piece.removal.cells.is_empty());
+        pieces.retain(|piece| !piece.removal.cells.is_empty() || !piece.removal.retractions.is_empty());
         if pieces.is_empty() {
             return Ok(rest);
         }
@@ -310,6 +310,7 @@ struct Rest {
 impl Rest {
     fn after(pieces: &[Piece]) -> Self {
         let after = pieces.last().and_then(|last| last.cargo.next.clone());
-        Self { finished_keys: pieces.len() - usize::from(after.is_some()), after }
+        let is_partial = pieces.last().is_some_and(|last| last.removal.is_partial);
+        Self { finished_keys: pieces.len() - usize::from(is_partial), after }
     }
 }

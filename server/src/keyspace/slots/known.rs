@@ -89,6 +89,12 @@ impl Known {
             .any(|rules| rules.partition(name) == partition)
     }
 
+    /// Returns whether a key has had another partition.
+    pub(crate) fn has_moved(&self, name: &[u8]) -> bool {
+        let home = self.rules().partition(name);
+        self.state.history.former.iter().chain([&self.base]).any(|rules| rules.partition(name) != home)
+    }
+
     /// Returns all partitions in an order in which the last moves take keys only forward, so that a scan misses none. There is no
     /// such order while a slot both loses and gains keys.
     pub(crate) fn scan_order(&self) -> Option<Vec<PartitionId>> {

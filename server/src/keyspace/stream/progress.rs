@@ -42,9 +42,13 @@ impl Mark {
         id <= self.last && is_seen && self.unread.binary_search(&id).is_err()
     }
 
-    /// Returns whether it covers every entry up to its id that a replica with this clock can have.
-    fn is_complete(&self, clock: &Context) -> bool {
-        let has_seen_all = |(by, seen): &(Actor, Context)| Context::everything_of(by).covers(&clock.minus(seen));
+    /// Returns whether it covers every entry up to its id that this replica can have.
+    fn is_complete(&self, keys: &Keys<'_, '_>) -> bool {
+        let has_seen_all = |(by, seen): &(Actor, Context)| {
+            // A single node goes on after a restart where it has stopped.
+            let continues = |actor: Actor| actor == *by || (keys.is_alone() && actor.node == by.node && actor > *by);
+            keys.clock().minus(seen).stretches().all(|(first, last)| continues(first.actor) && continues(last.actor))
+        };
         self.unread.is_empty() && self.seen.as_ref().is_none_or(has_seen_all)
     }
 }
@@ -173,8 +177,7 @@ impl Marks {
     ) -> Result<(), StoreError> {
         let name = hasher.hash_one((keys.partition(), key, &self.dots));
         let lock = || searches.lock().unwrap_or_else(PoisonError::into_inner);
-        let complete =
-            |marks: &[Mark]| marks.iter().filter(|mark| mark.is_complete(keys.clock())).map(|mark| mark.last).max();
+        let complete = |marks: &[Mark]| marks.iter().filter(|mark| mark.is_complete(keys)).map(|mark| mark.last).max();
         let mut from = complete(&self.marks).unwrap_or(EntryId::MIN);
         if from < self.last {
             from = from.max(complete(lock().get(&name).cloned().as_slice()).unwrap_or(from));

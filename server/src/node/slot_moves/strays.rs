@@ -1,6 +1,6 @@
 //! Notices *strays*: writes that reach a partition after their key has left it, from a node that had earlier rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use replica::PartitionId;
@@ -16,11 +16,17 @@ pub(crate) struct Strays {
     /// The partitions whose receipts must be inspected, and whether their keys must be too.
     suspects: Mutex<BTreeMap<PartitionId, bool>>,
     pub(crate) has_suspects: Notify,
+    /// The partitions that may have retractions.
+    retracting: Mutex<BTreeSet<PartitionId>>,
     /// Whether the node has an application, whose procedures can store any key in any partition.
     pub(super) has_application: bool,
 }
 
 impl Strays {
+    pub(crate) fn retracting(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
+        self.retracting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn suspects(&self) -> MutexGuard<'_, BTreeMap<PartitionId, bool>> {
         self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
     }

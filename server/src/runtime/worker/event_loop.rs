@@ -44,6 +44,9 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     serve: Serve<F>,
     ready: impl FnOnce(),
 ) -> Result<(), Error> {
+    if let Some(prepare) = crate::os::memory::ON_WORKER_START.get() {
+        prepare();
+    }
     let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node, shards)?)), Rc::default());
     ready();
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
@@ -273,6 +276,8 @@ impl WorkerRef {
             let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
+            core.send_patches(worker.node.peers.all_have(replica::Capabilities::PATCHES));
+            core.set_moves_keys(worker.node.peers.all_have(replica::Capabilities::LIVE_MOVES));
             disk.limit_memory(core, cache_bytes(&worker.node));
         }
         worker.update_bundle_readers();
@@ -284,6 +289,7 @@ impl WorkerRef {
         worker.node.storage.losses.set_sole_writes(worker.index, core.sole_writes());
         worker.node.stats.count_expired_keys(core.take_ended_keys());
         worker.node.stats.count_hedges(core.take_hedges());
+        worker.node.slot_moves.strays.retracting().extend(core.take_retracting());
         let hint_stats = core.take_standing();
         worker.node.peers.note_hint_stats(std::mem::replace(&mut worker.stand_in_bytes, hint_stats.bytes), hint_stats);
         let before_bytes = std::mem::replace(&mut worker.waiting_bytes, core.waiting_bytes());

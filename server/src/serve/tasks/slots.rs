@@ -1,5 +1,6 @@
 //! The tasks that take part in moves of keys between slots, and that gather what the first node needed while it was alone.
 
+mod retractions;
 mod strays;
 mod two_phase;
 
@@ -43,6 +44,7 @@ pub(super) async fn run(task: Task) {
         fetch_wanted(node),
         gather_needs(node),
         strays::run(node),
+        retractions::run(node),
         two_phase::run(node)
     );
 }

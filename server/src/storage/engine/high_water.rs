@@ -22,7 +22,9 @@ use crate::storage::engine::batch_number::BATCH_KEY;
 
 const MAGIC: &[u8; 4] = b"dtlg";
 /// The version of a store whose log may have events. Earlier releases refuse it, instead of taking those for damage.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
+/// As [`VERSION`], from release 0.3.0, whose log has no splices.
+const VERSION_WITHOUT_SPLICES: u8 = 4;
 /// The version of a store with any other log. Release 0.1.0 refuses it, instead of ignoring the log.
 const VERSION_WITHOUT_EVENTS: u8 = 3;
 /// Versions 1 and 2 are those of stores without one.
@@ -93,7 +95,7 @@ impl Entry {
         let [store_id, turn, written, synced, min_seqno] =
             [store_id, turn, written, synced, min_seqno].map(|bytes| u64::from_be_bytes(*bytes));
         let has_log = head[4] >= VERSION_WITHOUT_EVENTS;
-        let has_events = head[4] == VERSION;
+        let has_events = head[4] >= VERSION_WITHOUT_SPLICES;
         let is_suspect = head[5] != 0;
         Ok((turn, Self { store_id, written, synced, min_seqno, has_log, has_events, is_suspect, boot_id: *boot_id }))
     }

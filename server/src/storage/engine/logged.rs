@@ -5,7 +5,7 @@
 //! [checkpoint](Logged::checkpoint).
 //!
 //! Workers checkpoint independently, so the engine may be ahead of the number that it records. That is harmless, because
-//! the log is synced before each checkpoint, and replaying a change sets a record to a value regardless of its old one.
+//! the log is synced before each checkpoint, and replaying a change sets a record to a value regardless of the engine's.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::path::{Path, PathBuf};

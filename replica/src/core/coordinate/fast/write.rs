@@ -33,7 +33,9 @@ impl Core {
         let budget =
             self.record_budget(step, partition).filter(|_| call.is_none_or(|it| procedures.may_become_job(it)));
         let mut pending = PendingWrite::with_notes(self.env(step.now), procedures.is_watched());
-        pending.set_delta(self.bundles.delta.take().unwrap_or_default());
+        let mut delta = self.bundles.delta.take().unwrap_or_default();
+        delta.takes_patches = self.sends_patches;
+        pending.set_delta(delta);
         let executed = self.transact_within(step, partition, budget, |p, txn| {
             txn.check_budget(call.map_or(0, |call| call.len() as u64 / CALL_BYTES_PER_RECORD))?;
             p.write_into(txn, (&request.key, write), &*procedures, &mut pending)

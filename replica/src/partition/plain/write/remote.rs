@@ -1,9 +1,11 @@
 //! Applies the events of other nodes to plain keys.
 
+use crdt::Hlc;
+
 use crate::error::StoreError;
 use crate::model::feed;
 use crate::model::place::CellKind;
-use crate::pack::delta::PlainChange;
+use crate::pack::delta::{DeltaReader, PlainChange};
 use crate::pack::plain::{Payload, Single};
 use crate::partition::plain::count_of;
 use crate::partition::plain::write::PlainWrite;
@@ -22,10 +24,31 @@ fn is_present(kind: CellKind, single: &Single<'_>) -> bool {
 }
 
 impl PlainWrite<'_, '_> {
+    /// Applies the next events of a delta while they are plain and of this key, whose record it stores once. Returns whether it has applied any.
+    #[inline]
+    pub(in crate::partition) fn apply_run(
+        &mut self,
+        changes: &mut DeltaReader<'_>,
+        latest: &mut Hlc,
+    ) -> Result<bool, StoreError> {
+        let first = changes.next;
+        let mut apply = |change: &PlainChange<'_>| {
+            *latest = change.entry.map_or(*latest, |single| single.at.max(*latest));
+            Ok(change.key == self.key
+                && !self.partition.meta.clock.contains(&change.dot)
+                && self.apply_remote(change)?)
+        };
+        while changes.apply_plain(&mut apply)? {}
+        if self.is_unsaved {
+            self.save(None, None);
+        }
+        Ok(changes.next != first)
+    }
+
     /// Applies a new event that replaces exactly what its cell holds here. Returns `false` for any other, which needs a
     /// merge.
     #[inline]
-    pub(in crate::partition) fn apply_remote(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
+    fn apply_remote(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
         let PlainChange { cell: cell @ (kind, _), dot, replaced, entry, .. } = *change;
         if !entry.is_none_or(|single| is_present(kind, single))
             || !replaced.map_or(entry.is_some(), |old| self.partition.meta.clock.contains(&old))
@@ -41,14 +64,14 @@ impl PlainWrite<'_, '_> {
             self.partition.add_to_clock(self.txn, dot, change.place());
             self.save(replaced, entry);
         } else if kind == CellKind::Note && feed::is_hidden(change.key) {
-            return self.apply_feed_entry(change);
+            return Ok(change.key != feed::RETRACTIONS && self.apply_feed_entry(change)?);
         } else {
             let old =
                 if self.holds_cells_of(kind) { self.find_cell(cell, |_, old| is_present(kind, old))? } else { None };
             let Some(old) = old.filter(|old| old.dot == replaced) else { return Ok(false) };
             self.partition.add_to_clock(self.txn, dot, change.place());
             self.store_in_collection(cell, &old, entry);
-            self.save(None, None);
+            self.is_unsaved = true;
         }
         if let Some(Single { payload: Payload::Tally(_), .. }) = entry {
             self.partition.checksums.cell_summary.add_counter(self.open.hash);

@@ -2,6 +2,7 @@
 //! has runs of equal registers.
 
 use crdt::Hll;
+use replica::Patch;
 
 const REGISTERS: usize = 16_384;
 const HEADER_BYTES: usize = 16;
@@ -17,39 +18,53 @@ fn header(encoding: u8) -> Vec<u8> {
     [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80]].concat()
 }
 
-/// Returns the three bytes that hold a register, and its position in them.
-fn place(value: &mut [u8], register: u16) -> (&mut [u8; 3], u32) {
-    (&mut value[HEADER_BYTES..].as_chunks_mut().0[usize::from(register) / 4], u32::from(register) % 4 * 6)
+/// Returns the offset of the three bytes that hold a register of a dense value, and three others.
+fn offset_of(register: u16) -> usize {
+    HEADER_BYTES + usize::from(register) / 4 * 3
 }
 
 /// Raises a register of a dense value, and returns whether that changed it.
-fn raise(value: &mut [u8], register: u16, rank: u8) -> bool {
-    let (bytes, shift) = place(value, register);
+fn raise(bytes: &mut [u8], register: u16, rank: u8) -> bool {
+    let shift = u32::from(register) % 4 * 6;
     let bits = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
     let is_higher = u32::from(rank) > bits >> shift & 63;
     if is_higher {
         let [low, middle, high, _] = (bits & !(63 << shift) | u32::from(rank) << shift).to_le_bytes();
-        *bytes = [low, middle, high];
+        bytes[..3].copy_from_slice(&[low, middle, high]);
     }
     is_higher
 }
 
-/// Adds hashes to a dense value without decoding it, and returns whether it has changed. Returns `None` for any other value.
-pub(super) fn add_to_dense(value: &mut [u8], hashes: impl Iterator<Item = u64>) -> Option<bool> {
+/// Returns the changes with which a dense value counts these hashes, or `None` for any other value.
+pub(super) fn patch_of_dense(value: &[u8], hashes: impl Iterator<Item = u64>) -> Option<Patch> {
     if value.len() != DENSE_BYTES || !value.starts_with(b"HYLL\0") {
         return None;
     }
     let mut added = Hll::default();
     hashes.for_each(|hash| drop(added.add_hash(hash)));
-    value[..HEADER_BYTES].copy_from_slice(&header(DENSE));
-    Some(added.ranks().fold(false, |has_changed, (register, rank)| raise(value, register, rank) | has_changed))
+    let mut patch = Patch::default();
+    // Registers come in order, and neighbours share their bytes.
+    let mut last = (0, [0; 3]);
+    for (register, rank) in added.ranks() {
+        let offset = offset_of(register);
+        if offset != last.0 {
+            last = (offset, *value[offset..].first_chunk()?);
+        }
+        if raise(&mut last.1, register, rank) {
+            patch.push(offset, &last.1);
+        }
+    }
+    if !patch.is_empty() {
+        patch.push(0, &header(DENSE));
+    }
+    Some(patch)
 }
 
 pub(super) fn encode(hll: &Hll) -> Vec<u8> {
     encode_sparse(hll).unwrap_or_else(|| {
         let mut value = header(DENSE);
         value.resize(DENSE_BYTES, 0);
-        hll.ranks().for_each(|(register, rank)| _ = raise(&mut value, register, rank));
+        hll.ranks().for_each(|(register, rank)| _ = raise(&mut value[offset_of(register)..], register, rank));
         value
     })
 }

@@ -165,8 +165,9 @@ mod tests {
             let Some(mut before) = before else { continue };
             assert_eq!(Sketch::parse(&sketch.to_bytes()).as_ref(), Some(&sketch));
             encodings.insert(before[4]);
-            if let Some(has_raised) = redis_format::add_to_dense(&mut before, [murmur(&element)].into_iter()) {
-                assert_eq!((has_raised, before), (has_changed, sketch.to_bytes()));
+            if let Some(patch) = redis_format::patch_of_dense(&before, [murmur(&element)].into_iter()) {
+                patch.apply(&mut before);
+                assert_eq!((!patch.is_empty(), before), (has_changed, sketch.to_bytes()));
             }
         }
         assert_eq!(encodings.len(), 2);

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellKind, Keys, Operation, Read};
 
 use crate::cold;
+use crate::command::data::operands;
 use crate::command::data::sets::{SetOp, keys_and_limit};
 use crate::command::data::sorted::range::RangeQuery;
 use crate::command::data::sorted::{STORE_KEYS, Scored, in_order, sort, to_reply};
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, found_in, request, try_ask};
+use crate::command::requests::{RequestOptions, request};
 use crate::command::spec::COUNTED;
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
@@ -129,24 +130,31 @@ impl Combination {
         all
     }
 
-    /// Reads all the sets, and continues with their combination.
-    fn run(self, session: &Session, node: &Node, then: impl FnOnce(Vec<Scored>, &Arc<Node>) -> Step + 'static) -> Step {
+    /// Reads the sets, and continues with their combination.
+    fn run(
+        self,
+        destination: Option<&[u8]>,
+        session: &Session,
+        node: &Node,
+        then: impl FnOnce(Vec<Scored>, &Arc<Node>) -> Step + 'static,
+    ) -> Step {
         if let Some(refused) = self.keys.iter().find_map(|key| check_name(node, key).err()) {
             return refused.into();
         }
         // Read a repeated key once.
+        let names = self.keys.clone();
         let mut distinct = BTreeMap::new();
         let index_of = |key| {
             let next = distinct.len();
             *distinct.entry(key).or_insert(next)
         };
-        let indexes: Vec<usize> = self.keys.iter().map(index_of).collect();
+        let indexes: Vec<usize> = names.iter().map(index_of).collect();
         let mut keys: Vec<_> = distinct.into_iter().collect();
         cold::sort_by(&mut keys, &|one, other| one.1.cmp(&other.1));
-        let requests = keys.iter().map(|(key, _)| request(session, node, key, Operation::Read(Read::All))).collect();
-        try_ask(requests, move |answers, node| {
-            let mut sets = Vec::with_capacity(answers.len());
-            for found in found_in(&answers) {
+        let keys: Vec<&[u8]> = keys.iter().map(|(key, _)| key.as_slice()).collect();
+        operands::read(&keys, self.op, destination, session, node, move |operands, node| {
+            let mut sets = Vec::with_capacity(operands.len());
+            for found in &operands {
                 sets.push(match found.kind {
                     None | Some(CellKind::Score) => in_order(found),
                     Some(CellKind::Member) => {
@@ -164,7 +172,7 @@ fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op
     match Combination::parse(arguments, 1, op) {
         Ok(parsed) => {
             let with_scores = parsed.with_scores;
-            parsed.run(session, node, move |all, _| to_reply(all, with_scores).into())
+            parsed.run(None, session, node, move |all, _| to_reply(all, with_scores).into())
         }
         Err(refused) => refused.into_step(node),
     }
@@ -188,7 +196,7 @@ pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node:
         Err(refused) => return refused.into(),
     };
     let combination = Combination::new(SetOp::Intersection, &keys);
-    combination.run(session, node, move |all, _| Reply::count(all.len().min(limit)).into())
+    combination.run(None, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
 /// Replaces the key `to` with these members, and replies with their number.
@@ -210,7 +218,9 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: Set
         SetOp::Difference => "zdiffstore",
     };
     match Combination::parse(arguments, 2, op) {
-        Ok(parsed) => parsed.run(session, node, move |all, node| put(&to, all, event, &options, node)),
+        Ok(parsed) => {
+            parsed.run(Some(arguments.get(1)), session, node, move |all, node| put(&to, all, event, &options, node))
+        }
         Err(refused) => refused.into_step(node),
     }
 }

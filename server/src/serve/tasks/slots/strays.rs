@@ -35,7 +35,7 @@ pub(super) async fn run(node: &Node) {
                 .into_iter()
                 .for_each(|(partition, has_strays)| strays.suspect(partition, has_strays));
         }
-        if may_transfer(node) {
+        if node.slots.version() > 0 && may_transfer(node) {
             let view = node.view();
             // The others stay suspects, in case this node becomes their coordinator.
             let own: Vec<_> = strays
@@ -53,10 +53,9 @@ pub(super) async fn run(node: &Node) {
     }
 }
 
-fn may_transfer(node: &Node) -> bool {
+pub(super) fn may_transfer(node: &Node) -> bool {
     let has_leftovers = node.slots.known().two_phase.unswept().is_some();
-    node.slots.version() > 0
-        && !has_leftovers
+    !has_leftovers
         && !node.is_yet_to_join()
         && roster(&node.view()).has_majority()
         && node.peers.all_have(Capabilities::LIVE_MOVES)

@@ -1,0 +1,49 @@
+//! Makes the partitions store what their writes remove, while the other nodes could move keys without this one.
+
+use crate::core::{Action, Core, Step};
+use crate::id::PartitionId;
+
+impl Core {
+    /// Sets whether a majority of the nodes can move keys between partitions. The shell must then deliver and remove each
+    /// [`Retraction`](crate::Retraction).
+    #[doc(hidden)]
+    pub fn set_moves_keys(&mut self, moves_keys: bool) {
+        if std::mem::replace(&mut self.moves_keys, moves_keys) != moves_keys {
+            self.update_recording();
+        }
+    }
+
+    /// Returns the partitions that have loaded or stored retractions since the last call.
+    #[doc(hidden)]
+    pub fn take_retracting(&mut self) -> impl Iterator<Item = PartitionId> {
+        self.partitions
+            .iter_mut()
+            .filter_map(|local| std::mem::take(&mut local.has_new_retractions).then_some(local.id))
+    }
+
+    pub(super) fn update_recording(&mut self) {
+        let Some(view) = &self.view else { return };
+        let members = view.members.current().count();
+        let unreachable =
+            view.members.current().filter(|(node, _)| **node != view.me && !view.alive.contains(node)).count();
+        for local in self.partitions.iter_mut() {
+            // Of two nodes, neither is a majority.
+            local.set_recording(self.moves_keys && members > 2, 2 * unreachable > members);
+        }
+    }
+
+    /// Stores the removals from before the node noticed that it was cut off.
+    pub(super) fn store_retractions(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        let is_due = self.partitions.get(partition).is_some_and(|local| local.has_unstored_retractions());
+        if !is_due || self.needs_incarnation || self.jobs.is_busy(partition) {
+            return;
+        }
+        let env = self.env(step.now);
+        match self.transact(step, partition, |local, txn| local.store_retractions(txn, env)) {
+            Ok(changes) => self.send_unacknowledged(step, partition, &changes),
+            Err(why) => {
+                step.out.push(Action::Alarm(format!("partition {partition}: cannot store its retractions: {why:?}")))
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Records the entries that this node's writes remove, in case other nodes are moving them to another partition.
+//!
+//! A moved entry has a new dot, so the event of its removal does not reach it. It is found by a fingerprint instead. The records stay in
+//! memory until the reachable replicas have their events. A node that is *cut off* from a majority stores them as
+//! [retractions](super::retraction), along with those from the moments before it noticed.
+
+use crdt::rules::{Label, number};
+use crdt::{Content, Decimal, Hlc, Mark};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::context::Context;
+use crate::error::StoreError;
+use crate::id::{Actor, Cell, Dot, Entry, PartitionId, Seen};
+use crate::model::feed;
+use crate::model::place::{CellId, CellKind};
+use crate::partition::Partition;
+use crate::partition::cursor::CellCursor;
+use crate::partition::large_value::END_BYTES;
+use crate::partition::open::OpenKey;
+use crate::record;
+use crate::store::Txn;
+
+/// The removal of a larger key is recorded only while the node is cut off, because it otherwise reads no cells.
+const MAX_RECORDED_CELLS: u64 = 1_024;
+
+/// An entry, or the uncancelled increments of a run, as it is known in every partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    pub(super) id: u64,
+    /// For a run, the counter of its last increment, and the sum up to that.
+    pub(super) upto: u64,
+    pub(super) amount: Decimal,
+}
+
+/// It covers only the ends of a long value, since it must only tell apart values of one cell with one timestamp.
+#[inline]
+pub(super) fn fingerprint(at: Hlc, value: &[u8]) -> u64 {
+    if value.len() < 2 * END_BYTES {
+        return xxh3_64_with_seed(value, at.0);
+    }
+    xxh3_64_with_seed(&value[value.len() - END_BYTES..], xxh3_64_with_seed(&value[..END_BYTES], at.0))
+}
+
+/// Returns the id of the increments of a run after a counter. It fits a label, and the next number stands for what a retraction leaves.
+fn run_id(partition: PartitionId, run: &Dot, after: u64) -> u64 {
+    let hash = xxh3_64_with_seed(&record::dot_bytes(run), after << 16 | u64::from(partition.number()));
+    hash >> 2
+}
+
+/// The latest tally of a run.
+pub(super) struct Run {
+    pub(super) first: Dot,
+    pub(super) last: Dot,
+    pub(super) at: Hlc,
+    total: Decimal,
+    cancelled: Mark,
+}
+
+impl Run {
+    pub(super) fn all(live: &Cell) -> Vec<Self> {
+        let mut runs: Vec<Self> = Vec::new();
+        for (dot, entry) in live.iter() {
+            let Content::Tally(tally) = &entry.content else { continue };
+            let first = Dot { counter: tally.run, ..*dot };
+            let mut cancelled = tally.reset;
+            for seen in live.iter().flat_map(|(_, entry)| entry.content.seen()) {
+                if seen.run == first && seen.mark.upto > cancelled.upto {
+                    cancelled = seen.mark;
+                }
+            }
+            runs.retain(|earlier| earlier.first != first);
+            runs.push(Self { first, last: *dot, at: entry.at, total: tally.total, cancelled });
+        }
+        runs
+    }
+
+    pub(super) fn identity(&self, partition: PartitionId) -> Identity {
+        self.identity_up_to(partition, Mark { upto: self.last.counter, total: self.total })
+    }
+
+    fn identity_up_to(&self, partition: PartitionId, mark: Mark) -> Identity {
+        let amount = mark.total.checked_sub(self.cancelled.total).filter(|_| mark.upto > self.cancelled.upto);
+        Identity {
+            id: run_id(partition, &self.first, self.cancelled.upto),
+            upto: mark.upto,
+            amount: amount.unwrap_or_default(),
+        }
+    }
+}
+
+impl Identity {
+    /// Returns the identity of an entry, unless it is a tally or only cancels tallies.
+    pub(super) fn of(partition: PartitionId, dot: &Dot, entry: &Entry) -> Option<Self> {
+        let id = match &entry.content {
+            Content::Tally(_) => return None,
+            Content::Member => fingerprint(entry.at, b""),
+            Content::Reset { .. } => fingerprint(entry.at, &Label::field_ttl(dot, entry)?.unwrap_or(0).to_le_bytes()),
+            Content::Value { bytes, .. } if number::is_increment(dot, entry) => {
+                let (id, upto) = Label::run(dot, entry).unwrap_or((run_id(partition, dot, 0), 0));
+                let amount = std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
+                return Some(Self { id, upto, amount: amount.unwrap_or_default() });
+            }
+            // A later term renews a value in order to outlast its removal.
+            Content::Value { bytes, .. } => fingerprint(entry.at, bytes) ^ Label::term(dot, entry).unwrap_or(0),
+        };
+        Some(Self { id, ..Self::default() })
+    }
+
+    /// Returns the labels of an addend with this identity.
+    pub(super) fn labels(&self) -> Vec<Label<Actor>> {
+        vec![Label::Addend, Label::Run(self.id), Label::RunEnd(self.upto)]
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Record {
+    /// The counter of the removal's dot.
+    event: u64,
+    removed: Identity,
+    kind: CellKind,
+    key_len: u32,
+    name_len: u32,
+}
+
+impl Record {
+    fn name_bytes(&self) -> usize {
+        self.key_len as usize + self.name_len as usize
+    }
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default)]
+pub(super) struct Removed {
+    pub(super) is_recording: bool,
+    /// Set while the node is cut off. The majority has none of its dots after this counter, and no copy of their entries.
+    pub(super) cut_off_at: Option<u64>,
+    records: Vec<Record>,
+    /// The key and the cell's name of each record.
+    names: Vec<u8>,
+    /// The dot counter at the last round of anti-entropy. Later records stay, because peers are found unreachable one by one.
+    minted_at_last_round: u64,
+}
+
+impl Removed {
+    /// Returns whether records must be stored.
+    #[inline]
+    pub(super) fn is_due(&self) -> bool {
+        self.cut_off_at.is_some() && !self.records.is_empty()
+    }
+
+    /// Forgets the removals by this node's events after a counter.
+    pub(super) fn forget_after(&mut self, counter: u64) {
+        while let Some(record) = self.records.pop_if(|record| record.event > counter) {
+            self.names.truncate(self.names.len() - record.name_bytes());
+        }
+    }
+
+    /// Takes the records, with their keys and cells.
+    pub(super) fn take(&mut self) -> Vec<(Vec<u8>, CellId, Identity)> {
+        let names = std::mem::take(&mut self.names);
+        let mut rest = &names[..];
+        let mut all = Vec::new();
+        for record in std::mem::take(&mut self.records) {
+            let (key, name) = rest[..record.name_bytes()].split_at(record.key_len as usize);
+            rest = &rest[record.name_bytes()..];
+            all.push((key.to_vec(), CellId { kind: record.kind, name: name.to_vec() }, record.removed));
+        }
+        all
+    }
+}
+
+impl Partition {
+    pub(crate) fn set_recording(&mut self, is_recording: bool, is_cut_off: bool) {
+        self.removed.is_recording = is_recording;
+        self.removed.cut_off_at =
+            (is_recording && is_cut_off).then(|| self.removed.cut_off_at.unwrap_or(self.minted()));
+    }
+
+    /// Forgets the removals that the reachable replicas have reported.
+    pub(crate) fn prune_removed(&mut self, is_reachable: impl Fn(&crate::id::NodeId) -> bool) {
+        if self.removed.records.is_empty() || self.removed.is_due() {
+            return;
+        }
+        let mut confirmed = self.removed.minted_at_last_round;
+        self.removed.minted_at_last_round = self.minted();
+        for node in self.cluster.other_replicas.iter().filter(|node| is_reachable(node)) {
+            confirmed = confirmed.min(self.peers.get(node).map_or(0, |peer| peer.clock.max(&self.me)));
+        }
+        let Removed { records, names, .. } = &mut self.removed;
+        let count = records.partition_point(|record| record.event <= confirmed);
+        names.drain(..records.drain(..count).map(|record| record.name_bytes()).sum::<usize>());
+        records.shrink_to(4 * records.len());
+        names.shrink_to(4 * names.len());
+    }
+
+    /// Returns whether the majority cannot have an entry.
+    pub(super) fn is_private(&self, dot: &Dot) -> bool {
+        self.removed.cut_off_at.is_some_and(|counter| dot.counter > counter && dot.actor == self.me)
+    }
+
+    /// Notes that the entries so far may be copies of some that the majority has.
+    pub(super) fn note_copies(&mut self) {
+        self.removed.cut_off_at = self.removed.cut_off_at.map(|_| self.minted());
+    }
+
+    /// Records that the next event removes the entry with this dot, or the run that begins with it.
+    #[inline]
+    pub(super) fn record_removed(&mut self, key: &[u8], (kind, name): (CellKind, &[u8]), dot: &Dot, removed: Identity) {
+        if !self.removed.is_recording || self.is_private(dot) || feed::is_hidden(key) {
+            return;
+        }
+        let record =
+            Record { event: self.minted() + 1, removed, kind, key_len: key.len() as u32, name_len: name.len() as u32 };
+        self.removed.records.push(record);
+        self.removed.names.extend_from_slice(key);
+        self.removed.names.extend_from_slice(name);
+    }
+
+    /// Records what the next event removes from a cell: the `seen` dots, and the increments that the marks cancel.
+    pub(super) fn record_removed_in_cell(
+        &mut self,
+        key: &[u8],
+        id: &CellId,
+        live: &Cell,
+        seen: &Context,
+        marks: &[Seen],
+    ) {
+        let cell = (id.kind, &id.name[..]);
+        for (dot, entry) in live.iter().filter(|(dot, _)| seen.contains(dot)) {
+            if let Some(removed) = Identity::of(self.id, dot, entry) {
+                self.record_removed(key, cell, dot, removed);
+            }
+        }
+        for run in Run::all(live) {
+            let removed = match marks.iter().find(|seen| seen.run == run.first && seen.mark.upto > run.cancelled.upto) {
+                Some(seen) => run.identity_up_to(self.id, seen.mark),
+                // Without a mark, a run that has gone on elsewhere survives whole.
+                None if seen.contains(&run.last) => Identity { amount: Decimal::default(), ..run.identity(self.id) },
+                None => continue,
+            };
+            self.record_removed(key, cell, &run.first, removed);
+        }
+    }
+
+    /// As [`Partition::record_removed_in_cell`], for all cells of a key. The resets are in the order of the cells.
+    pub(super) fn record_removed_in_key(
+        &mut self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        seen: &Context,
+        resets: &[(CellId, Vec<Seen>)],
+    ) -> Result<(), StoreError> {
+        let is_affordable = self.removed.cut_off_at.is_some() || open.record.cell_count < MAX_RECORDED_CELLS;
+        if !self.removed.is_recording || !is_affordable || feed::is_hidden(&open.key) {
+            return Ok(());
+        }
+        txn.check_budget(open.record.cell_count)?;
+        let mut resets = resets.iter().peekable();
+        let mut cells = CellCursor::new(self.id, open);
+        while let Some(listed) = cells.next(txn)? {
+            // A damaged cell must not prevent the removal of its key.
+            let Ok(cell) = self.load_listed(txn, open, listed) else { continue };
+            let marks = resets.next_if(|(id, _)| *id == cell.id).map_or(&[][..], |(_, marks)| marks);
+            self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, seen, marks);
+        }
+        Ok(())
+    }
+}

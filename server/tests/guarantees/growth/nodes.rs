@@ -1,0 +1,222 @@
+//! Cores behind the server's handlers, whose work is counted. No time passes during a command, so nothing runs in the background.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crdt::hub::{Device, Opening, Subscription, Task};
+use replica::{
+    Action, Actor, Answer, ByteString, Core, Event, Message, Now, PartitionId, Request, RequestId, Settings, TICK_MS,
+    View,
+};
+use server::command::{self, Arguments};
+use server::dump::{Contents, Dump};
+use server::gather::Step;
+use server::node::Node;
+use server::resp::Reply;
+use server::session::Session;
+
+use super::meter::{Cost, Costs, Metered, count};
+use crate::cluster::{self, NODE, START_MS, new_incarnation};
+use crate::disk::Disk;
+
+struct Replica {
+    view: Arc<View>,
+    core: Core,
+    disk: Disk,
+}
+
+/// The owners of one partition, the coordinator first.
+pub struct Nodes {
+    node: Arc<Node>,
+    partition: PartitionId,
+    replicas: Vec<Replica>,
+    in_flight: VecDeque<(usize, Event)>,
+    answers: BTreeMap<RequestId, Answer>,
+    requests: u64,
+    now_ms: u64,
+    /// The next requests of a device that is in sync with `k`, and has made one edit.
+    pull: Vec<u8>,
+    push: Vec<u8>,
+}
+
+impl Nodes {
+    pub fn new(size: usize) -> Self {
+        let node = NODE.with(Arc::clone);
+        let partition = node.slots.partition_of(b"k");
+        let view_of = |me| cluster::view(me, size, (0..size).map(cluster::id).collect(), BTreeMap::new());
+        let (replicas, in_flight, answers) = Default::default();
+        let mut nodes = Self {
+            node,
+            partition,
+            replicas,
+            in_flight,
+            answers,
+            requests: 0,
+            now_ms: 0,
+            pull: Vec::new(),
+            push: Vec::new(),
+        };
+        let incarnation = new_incarnation(1);
+        for owner in &view_of(cluster::id(0)).replicas(partition).serving {
+            let mut view = View::clone(&view_of(*owner));
+            view.members.nodes.values_mut().for_each(|member| member.incarnation = incarnation);
+            nodes.start(Arc::new(view), Actor { node: *owner, incarnation }, Disk::default());
+        }
+        nodes.node.assume_view(Arc::clone(&nodes.replicas[0].view));
+        for _ in 0..30 {
+            nodes.now_ms += TICK_MS;
+            nodes.in_flight.extend((0..size).map(|at| (at, Event::Tick)));
+            nodes.settle();
+        }
+        nodes
+    }
+
+    fn start(&mut self, view: Arc<View>, actor: Actor, mut disk: Disk) {
+        let mut core = cluster::core(actor, Settings::default(), &[self.partition], &mut disk, &self.node);
+        core.set_table_limit(usize::MAX);
+        self.in_flight.push_back((self.replicas.len(), Event::View(Arc::clone(&view))));
+        self.replicas.push(Replica { view, core, disk });
+    }
+
+    /// Restarts a single node from a checkpoint.
+    pub fn restart(&mut self) {
+        let Replica { view, mut core, mut disk } = self.replicas.pop().unwrap();
+        disk.checkpoint(&mut core);
+        let actor = Actor { node: view.me, incarnation: new_incarnation(1) };
+        self.start(view, actor, disk);
+        self.settle();
+    }
+
+    fn handle(&mut self, at: usize, event: Event) {
+        let Replica { view, core, disk } = &mut self.replicas[at];
+        let (me, visited, store) = (view.me, core.visited_records(), Metered(&disk.store));
+        let mut actions = Vec::new();
+        let mut turn = core.turn(Now { mono_ms: self.now_ms, wall_ms: START_MS + self.now_ms }, &store, &mut actions);
+        if let Event::View(view) = &event {
+            turn.use_bundles(&view.members.nodes.keys().copied().collect());
+        }
+        turn.handle(event);
+        drop(turn);
+        core.send_bundles(&mut actions);
+        count(Cost::Records, (core.visited_records() - visited) as usize);
+        let (batch, logged) = (core.pending_wal().0, core.take_wal(Vec::new()).len());
+        count(Cost::Logged, logged);
+        if core.due_ms().is_some_and(|ms| ms <= self.now_ms) {
+            self.in_flight.push_back((at, Event::Due));
+        }
+        for action in actions {
+            match action {
+                Action::Send(to, message) => {
+                    count(Cost::Sent, postcard::to_allocvec::<Message>(&message).unwrap().len());
+                    let to = self.replicas.iter().position(|other| other.view.me == to).unwrap();
+                    self.in_flight.push_back((to, Event::Peer(me, message)));
+                }
+                Action::Answer(id, answer) => drop(self.answers.insert(id, answer)),
+                Action::Alarm(what) => panic!("{what}"),
+                _ => {}
+            }
+        }
+        if logged > 0 {
+            self.handle(at, Event::Flushed(batch));
+        }
+    }
+
+    fn settle(&mut self) {
+        while let Some((at, event)) = self.in_flight.pop_front() {
+            self.handle(at, event);
+        }
+    }
+
+    fn submit(&mut self, at: usize, request: Request) -> RequestId {
+        self.requests += 1;
+        self.handle(at, Event::Client(RequestId(self.requests), request));
+        RequestId(self.requests)
+    }
+
+    /// Sends requests through a node, and delivers messages until all are answered. The coordinator gets the other write before each hop.
+    fn ask(&mut self, through: usize, requests: Vec<Request>, other_write: Option<&Request>) -> Vec<Answer> {
+        let write = |nodes: &mut Self| other_write.map(|write| nodes.submit(0, write.clone()));
+        write(self);
+        let ids: Vec<_> = requests.into_iter().map(|request| self.submit(through, request)).collect();
+        for _ in 0..20 {
+            if ids.iter().all(|id| self.answers.contains_key(id)) {
+                break;
+            }
+            write(self);
+            let mut hop = Vec::from(std::mem::take(&mut self.in_flight));
+            // A fetch overtakes the deltas, so that its receiver is behind.
+            hop.sort_by_key(|(_, event)| !matches!(event, Event::Peer(_, Message::Fetch(..))));
+            hop.into_iter().for_each(|(at, event)| self.handle(at, event));
+        }
+        ids.iter().map(|id| self.answers.remove(id).expect("each request is answered")).collect()
+    }
+
+    /// Starts a command. `<dump>` is the dump of a string, and a no-break space is a space within a word.
+    fn begin(&self, command: &str) -> Step {
+        let word = |word: &str| match word {
+            "<dump>" => Dump { contents: Contents::String("v".into()), deadline_ms: None }.to_bytes().into(),
+            "<pull>" => self.pull.clone().into(),
+            "<push>" => self.push.clone().into(),
+            word => word.replace('\u{a0}', " ").into(),
+        };
+        let words: Vec<ByteString> = command.split(' ').map(word).collect();
+        let mut session = Session::without_connection();
+        // It refuses to run without a connection.
+        session.id = command.starts_with("DOT.XREAD").into();
+        command::run(&Arguments::kept(&words), &mut session, &self.node)
+    }
+
+    fn reply(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
+        let mut step = self.begin(command);
+        let reply = loop {
+            step = match step {
+                Step::Reply(Reply::Error(why)) => panic!("{command:.80}: {why}"),
+                Step::Reply(reply) => break reply,
+                Step::Ask(requests, finish) => finish(self.ask(through, requests, other_write), &self.node),
+                _ => panic!("{command} waits"),
+            }
+        };
+        self.settle();
+        self.answers.clear();
+        reply
+    }
+
+    pub fn sync_device(&mut self) {
+        let secret = u128::from(self.requests).to_le_bytes();
+        let mut device = Device::open(crdt::Memory::default(), || START_MS, move || Ok(secret)).unwrap();
+        let mut subscription = Subscription::default();
+        device.connect(b"k");
+        self.push.clear();
+        for round in 0..4 {
+            if round == 3 {
+                device.edit(|doc| doc.key("edits").add(1)).unwrap();
+            }
+            for message in device.poll() {
+                if let Some(Opening::Open(_, opened)) = Opening::of(&message).unwrap() {
+                    subscription = opened;
+                } else if let Task::Push(push) = subscription.receive(&message).unwrap() {
+                    self.push = push;
+                }
+            }
+            self.pull = subscription.pull();
+            let Reply::Bulk(answer) = self.run("DOT.PULL k <pull>") else { panic!("a pull has no answer") };
+            subscription.answered(&answer).into_iter().for_each(|message| device.receive(&message));
+        }
+        assert!(!self.push.is_empty());
+    }
+
+    pub fn run(&mut self, command: &str) -> Reply {
+        self.reply(0, command, None)
+    }
+
+    /// Returns the costs of a command on all nodes, with those of the other client's writes meanwhile.
+    pub fn measure(&mut self, through: usize, command: &str, other_write: Option<&str>) -> Costs {
+        let other_write = other_write.map(|command| match self.begin(command) {
+            Step::Ask(mut requests, _) => requests.remove(0),
+            _ => panic!("{command} is no request"),
+        });
+        Costs::take();
+        self.reply(through, command, other_write.as_ref());
+        Costs::take()
+    }
+}
