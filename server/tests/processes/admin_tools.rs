@@ -182,6 +182,8 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let redis = Redis::start("redis-server", data.path());
     let mut from = redis.client();
+    // Otherwise Redis postpones writes to its log while the disk is busy, and they are lost when it is killed.
+    from.run("CONFIG SET appendfsync always");
     from.run("CONFIG SET appendonly yes");
     from.until("INFO persistence", |info| info.contains("aof_rewrite_in_progress:0"));
     for command in ["SET k v EX 1000", "RPUSH q a b", "SELECT 3", "SET other w", "SAVE"] {
