@@ -158,6 +158,13 @@ impl Decisions {
         self.digest() != before
     }
 
+    /// Returns a number that changes with each write to a name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn revision(&self, name: &[u8]) -> u64 {
+        self.0.get(&ByteString::from(name)).map_or(0, |siblings| hash_of(&siblings.context().to_bytes()))
+    }
+
     /// Returns a digest that is equal for equal metadata, and 0 if no name has ever been written.
     #[must_use]
     pub fn digest(&self) -> u64 {

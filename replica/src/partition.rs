@@ -48,6 +48,7 @@ pub(crate) mod procedure;
 mod rank_index;
 mod reach;
 pub(crate) mod reduced;
+mod references;
 mod release;
 mod removal;
 mod removed;
@@ -292,7 +293,7 @@ impl Partition {
     pub(crate) fn replace_with(&mut self, mut copy: Self) {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
-        copy.set_recording(self.removed.is_recording, self.removed.cut_off_at.is_some());
+        copy.set_recording(self.removed.is_recording, &self.removed.unreachable);
         copy.feeds = self.feeds.take();
         copy.peers = std::mem::take(&mut self.peers);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;

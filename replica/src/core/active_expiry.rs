@@ -24,6 +24,8 @@ pub(super) struct ActiveExpiry {
     next_sweep_ms: u64,
     /// Keys removed since the count was last taken.
     expired_keys: u64,
+    /// See [`Core::set_late_nodes`].
+    pub(super) late_nodes: Vec<NodeId>,
 }
 
 impl ActiveExpiry {
@@ -81,9 +83,21 @@ impl Core {
         {
             return None;
         }
+        // With a majority, the TTLs of a late node that is back are on their way.
+        let late_nodes = &self.active_expiry.late_nodes;
+        if late_nodes.iter().any(|node| view.alive.contains(node))
+            && 2 * view.alive.len() > view.members.current().count()
+        {
+            return None;
+        }
         let mut others = replicas.all().filter(|node| *node != self.me.node && view.alive.contains(node));
         let until_ms = others.try_fold(now_ms, |until_ms, node| Some(until_ms.min(synced_ms(&node)?)))?;
-        if replicas.all().chain(local.stand_ins_with_data()).all(|node| view.alive.contains(&node)) {
+        if replicas
+            .all()
+            .chain(local.stand_ins_with_data())
+            .chain(late_nodes.iter().copied())
+            .all(|node| view.alive.contains(&node))
+        {
             return Some((until_ms, Sweep::AllOwnersSeen));
         }
         let grace_ms = self.settings.expiry_grace_ms;

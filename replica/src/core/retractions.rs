@@ -1,7 +1,7 @@
 //! Makes the partitions store what their writes remove, while the other nodes could move keys without this one.
 
 use crate::core::{Action, Core, Step};
-use crate::id::PartitionId;
+use crate::id::{NodeId, PartitionId};
 
 impl Core {
     /// Sets whether a majority of the nodes can move keys between partitions. The shell must then deliver and remove each
@@ -11,6 +11,12 @@ impl Core {
         if std::mem::replace(&mut self.moves_keys, moves_keys) != moves_keys {
             self.update_recording();
         }
+    }
+
+    /// Names the nodes that may have TTLs in other partitions than their keys. Expired keys wait for them as for a silent owner.
+    #[doc(hidden)]
+    pub fn set_late_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.active_expiry.late_nodes = nodes.into_iter().collect();
     }
 
     /// Returns the partitions that have loaded or stored retractions since the last call.
@@ -24,11 +30,12 @@ impl Core {
     pub(super) fn update_recording(&mut self) {
         let Some(view) = &self.view else { return };
         let members = view.members.current().count();
-        let unreachable =
-            view.members.current().filter(|(node, _)| **node != view.me && !view.alive.contains(node)).count();
+        let others = view.members.current().map(|(node, _)| *node).filter(|node| *node != view.me);
+        let unreachable: Vec<NodeId> = others.filter(|node| !view.alive.contains(node)).collect();
+        let cut_off_from = if 2 * unreachable.len() > members { &unreachable[..] } else { &[] };
         for local in self.partitions.iter_mut() {
             // Of two nodes, neither is a majority.
-            local.set_recording(self.moves_keys && members > 2, 2 * unreachable > members);
+            local.set_recording(self.moves_keys && members > 2, cut_off_from);
         }
     }
 

@@ -16,7 +16,9 @@ use crate::partition::Partition;
 use crate::partition::cursor::RecordCursor;
 use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::PendingWrite;
+use crate::partition::references::{TtlReferences, named_values};
 use crate::partition::removed::{Identity, Run};
+use crate::partition::retraction::Retraction;
 use crate::record::{self, CellState};
 use crate::store::Txn;
 
@@ -101,7 +103,8 @@ fn addends(source: PartitionId, live: &Cell) -> Vec<Draft> {
     for (dot, text) in number::addends(live) {
         let Some(entry) = live.get(dot) else { continue };
         drafts.extend(
-            Identity::of(source, dot, entry).map(|identity| Draft::value(entry.at, text.to_vec(), identity.labels())),
+            Identity::of(source, CellKind::Value, dot, entry)
+                .map(|identity| Draft::value(entry.at, text.to_vec(), identity.labels())),
         );
     }
     for run in Run::all(live) {
@@ -118,12 +121,14 @@ struct Values {
     earlier: Vec<(Dot, Hlc)>,
     /// The old and the new dot of each imported one.
     renamed: Vec<(Dot, Dot)>,
+    /// Those of the earlier ones that a cut-off node [has named](super::references).
+    referenced: Option<Context>,
 }
 
 impl Values {
     fn of(live: &Cell) -> Self {
         let values = live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        Self { earlier: values.map(|(dot, entry)| (*dot, entry.at)).collect(), renamed: Vec::new() }
+        Self { earlier: values.map(|(dot, entry)| (*dot, entry.at)).collect(), ..Self::default() }
     }
 
     fn rename(&mut self, dot: &Dot, entry: &Entry, new: Dot) {
@@ -131,13 +136,15 @@ impl Values {
         self.renamed.extend(Label::origin(dot, entry).map(|origin| (origin, new)));
     }
 
-    /// Returns the values that a TTL applies to. If it names one that has moved ahead of it, those are the values older than it.
+    /// Returns the values that a TTL applies to. If it names one that has moved ahead of it, those are the referenced values, or else those
+    /// that are older than it.
     fn named_by(&self, dot: &Dot, ttl: &Entry) -> Context {
         let mut named = Context::new();
-        for label in Label::all(dot, ttl) {
-            let Label::ValueTtl(value) = label else { continue };
+        for value in named_values((dot, ttl)) {
             if self.renamed.iter().any(|(old, _)| *old == value) {
                 named.extend(self.renamed.iter().filter(|(old, _)| *old == value).map(|(_, new)| *new));
+            } else if let Some(referenced) = &self.referenced {
+                named.union(referenced);
             } else {
                 named.extend(self.earlier.iter().filter(|(_, at)| *at <= ttl.at).map(|(dot, _)| *dot));
             }
@@ -188,20 +195,85 @@ impl Partition {
         cargo: &Cargo,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let mut string = if cargo.next.is_none() { Values::of(&open.record.value.live) } else { Values::default() };
+        let names_values =
+            cargo.cells.iter().any(|cell| cell.state.live.iter().flat_map(named_values).next().is_some());
+        let references = if names_values && open.was_present {
+            self.ttl_references(txn, &open.key)?
+        } else {
+            TtlReferences::default()
+        };
+        let key_ttls = self.load_cell(txn, open, CellId::deadline())?.state.live;
+        let partition = self.id;
+        let values_of = |id: &CellId, live: &Cell| Values {
+            referenced: references.resolve(partition, id, live, &key_ttls),
+            ..Values::of(live)
+        };
+        let mut string =
+            if cargo.next.is_none() { values_of(&CellId::value(), &open.record.value.live) } else { Values::default() };
+        let mut derived = Context::new();
         for incoming in &cargo.cells {
             let cell = self.load_cell(txn, open, incoming.id.clone())?;
             let mut import = Import { partition: self, txn, open, cell, pending };
             match incoming.id.kind {
-                CellKind::Value => string = import.add_values(incoming),
+                CellKind::Value => derived = import.add_values(incoming, &mut string),
                 CellKind::Deadline => import.add_ttls(&incoming.state.live, &string),
                 _ => {
-                    let values = import.add_values(incoming);
+                    let mut values = values_of(&incoming.id, &import.cell.state.live);
+                    import.add_values(incoming, &mut values);
                     import.add_ttls(&incoming.state.live, &values);
                 }
             }
             import.store();
         }
+        // Their original has been retracted, and may have got a longer TTL here.
+        self.pass_on_ttls(txn, open, &CellId::value(), |_| true, derived, pending)
+    }
+
+    /// Joins the TTLs and values of a cut-off node with those that have left their partition and come back meanwhile.
+    pub(super) fn rejoin_ttls(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        retraction: &Retraction,
+        pending: &mut PendingWrite,
+    ) -> Result<(), StoreError> {
+        let mut references = TtlReferences::default();
+        references.add(retraction);
+        let key_ttls = self.load_cell(txn, open, CellId::deadline())?.state.live;
+        let is_of_node = |dot: &Dot| dot.actor.node == retraction.node;
+        for id in references.values.keys() {
+            let live = self.load_cell(txn, open, id.clone())?.state.live;
+            let referenced = references.resolve(self.id, id, &live, &key_ttls).unwrap_or_default();
+            self.pass_on_ttls(txn, open, id, is_of_node, referenced, pending)?;
+        }
+        let derived =
+            open.record.value.live.iter().filter(|(dot, entry)| is_of_node(dot) && Label::origin(dot, entry).is_some());
+        let derived = derived.map(|(dot, _)| *dot).collect();
+        self.pass_on_ttls(txn, open, &CellId::value(), |dot| !is_of_node(dot), derived, pending)
+    }
+
+    /// Gives some values of a cell a copy of the selected TTLs whose own values are gone.
+    fn pass_on_ttls(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        id: &CellId,
+        is_selected: impl Fn(&Dot) -> bool,
+        heirs: Context,
+        pending: &mut PendingWrite,
+    ) -> Result<(), StoreError> {
+        if heirs.is_empty() {
+            return Ok(());
+        }
+        let values = self.load_cell(txn, open, id.clone())?.state.live;
+        let cell =
+            self.load_cell(txn, open, if id.kind == CellKind::Value { CellId::deadline() } else { id.clone() })?;
+        let mut orphans = cell.state.live.clone();
+        orphans
+            .retain(|dot, ttl| is_selected(dot) && named_values((dot, ttl)).any(|value| values.get(&value).is_none()));
+        let mut import = Import { partition: self, txn, open, cell, pending };
+        import.add_ttls(&orphans, &Values { referenced: Some(heirs), ..Values::default() });
+        import.store();
         Ok(())
     }
 
@@ -263,18 +335,24 @@ impl Import<'_, '_> {
         dot
     }
 
-    fn add_values(&mut self, incoming: &CargoCell) -> Values {
+    /// Returns the new dots of the values that were derived from others.
+    fn add_values(&mut self, incoming: &CargoCell, values: &mut Values) -> Context {
         let live = &incoming.state.live;
-        let mut values = Values::of(&self.cell.state.live);
+        let mut derived = Context::new();
         for (dot, entry) in live.iter() {
             if entry.content == Content::Member || number::value(dot, entry).is_some() {
-                values.rename(dot, entry, self.add(Draft::of(dot, entry), Context::new()));
+                let mut draft = Draft::of(dot, entry);
+                // Its original has no dot here, but it is still known to have one.
+                draft.labels.extend(Label::origin(dot, entry).map(|_| Label::Origin(self.partition.mint())));
+                let new = self.add(draft, Context::new());
+                values.rename(dot, entry, new);
+                derived.extend(Label::origin(dot, entry).map(|_| new));
             }
         }
         for addend in addends(incoming.source, live) {
             self.add(addend, Context::new());
         }
-        values
+        derived
     }
 
     fn add_ttls(&mut self, live: &Cell, values: &Values) {

@@ -48,6 +48,7 @@ impl Partition {
             }
             let (dot, fingerprint) = plain::read_cell(record, &self.actors, |single| match single.payload {
                 Payload::Labelled(..) => None,
+                _ if kind == CellKind::Note => None,
                 Payload::Tally(_) if needs_resets => None,
                 _ => seen.contains(&single.dot).then(|| (single.dot, self.fingerprint_of(single))),
             })??;

@@ -5,13 +5,13 @@
 //! [retractions](super::retraction), along with those from the moments before it noticed.
 
 use crdt::rules::{Label, number};
-use crdt::{Content, Decimal, Hlc, Mark};
+use crdt::{Content, Decimal, Hlc, Mark, reading};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Actor, Cell, Dot, Entry, PartitionId, Seen};
+use crate::id::{Actor, Cell, Dot, Entry, NodeId, PartitionId, Seen};
 use crate::model::feed;
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
@@ -28,7 +28,7 @@ const MAX_RECORDED_CELLS: u64 = 1_024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) id: u64,
-    /// For a run, the counter of its last increment, and the sum up to that.
+    /// For a run, the counter of its last increment, and the sum up to that. For the TTL of a key, its time.
     pub(super) upto: u64,
     pub(super) amount: Decimal,
 }
@@ -91,7 +91,7 @@ impl Run {
 
 impl Identity {
     /// Returns the identity of an entry, unless it is a tally or only cancels tallies.
-    pub(super) fn of(partition: PartitionId, dot: &Dot, entry: &Entry) -> Option<Self> {
+    pub(super) fn of(partition: PartitionId, kind: CellKind, dot: &Dot, entry: &Entry) -> Option<Self> {
         let id = match &entry.content {
             Content::Tally(_) => return None,
             Content::Member => fingerprint(entry.at, b""),
@@ -101,10 +101,20 @@ impl Identity {
                 let amount = std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
                 return Some(Self { id, upto, amount: amount.unwrap_or_default() });
             }
+            // A move rewrites the notes that name dots.
+            Content::Value { .. } if kind == CellKind::Note => fingerprint(entry.at, b""),
+            Content::Value { bytes, .. } if kind == CellKind::Deadline => {
+                let ms = reading::parse_integer(bytes).and_then(|ms| u64::try_from(ms).ok());
+                return Some(Self::of_ttl(fingerprint(entry.at, bytes), ms.unwrap_or(0)));
+            }
             // A later term renews a value in order to outlast its removal.
             Content::Value { bytes, .. } => fingerprint(entry.at, bytes) ^ Label::term(dot, entry).unwrap_or(0),
         };
         Some(Self { id, ..Self::default() })
+    }
+
+    pub(super) fn of_ttl(fingerprint: u64, ms: u64) -> Self {
+        Self { id: fingerprint, upto: ms, ..Self::default() }
     }
 
     /// Returns the labels of an addend with this identity.
@@ -117,7 +127,8 @@ impl Identity {
 struct Record {
     /// The counter of the removal's dot.
     event: u64,
-    removed: Identity,
+    /// `None` if the event [refers](super::references) to other entries instead.
+    removed: Option<Identity>,
     kind: CellKind,
     key_len: u32,
     name_len: u32,
@@ -135,6 +146,8 @@ pub(super) struct Removed {
     pub(super) is_recording: bool,
     /// Set while the node is cut off. The majority has none of its dots after this counter, and no copy of their entries.
     pub(super) cut_off_at: Option<u64>,
+    /// The members that it is cut off from.
+    pub(super) unreachable: Vec<NodeId>,
     records: Vec<Record>,
     /// The key and the cell's name of each record.
     names: Vec<u8>,
@@ -157,7 +170,7 @@ impl Removed {
     }
 
     /// Takes the records, with their keys and cells.
-    pub(super) fn take(&mut self) -> Vec<(Vec<u8>, CellId, Identity)> {
+    pub(super) fn take(&mut self) -> Vec<(Vec<u8>, CellId, Option<Identity>)> {
         let names = std::mem::take(&mut self.names);
         let mut rest = &names[..];
         let mut all = Vec::new();
@@ -171,14 +184,15 @@ impl Removed {
 }
 
 impl Partition {
-    pub(crate) fn set_recording(&mut self, is_recording: bool, is_cut_off: bool) {
+    pub(crate) fn set_recording(&mut self, is_recording: bool, cut_off_from: &[NodeId]) {
+        self.removed.unreachable = cut_off_from.to_vec();
         self.removed.is_recording = is_recording;
         self.removed.cut_off_at =
-            (is_recording && is_cut_off).then(|| self.removed.cut_off_at.unwrap_or(self.minted()));
+            (is_recording && !cut_off_from.is_empty()).then(|| self.removed.cut_off_at.unwrap_or(self.minted()));
     }
 
     /// Forgets the removals that the reachable replicas have reported.
-    pub(crate) fn prune_removed(&mut self, is_reachable: impl Fn(&crate::id::NodeId) -> bool) {
+    pub(crate) fn prune_removed(&mut self, is_reachable: impl Fn(&NodeId) -> bool) {
         if self.removed.records.is_empty() || self.removed.is_due() {
             return;
         }
@@ -206,8 +220,21 @@ impl Partition {
 
     /// Records that the next event removes the entry with this dot, or the run that begins with it.
     #[inline]
-    pub(super) fn record_removed(&mut self, key: &[u8], (kind, name): (CellKind, &[u8]), dot: &Dot, removed: Identity) {
-        if !self.removed.is_recording || self.is_private(dot) || feed::is_hidden(key) {
+    pub(super) fn record_removed(&mut self, key: &[u8], cell: (CellKind, &[u8]), dot: &Dot, removed: Identity) {
+        if !self.is_private(dot) {
+            self.record(key, cell, Some(removed));
+        }
+    }
+
+    /// Records that the next event [refers](super::references) to the values of a cell, or is a note that refers to a stream's entries.
+    #[inline]
+    pub(super) fn record_reference(&mut self, key: &[u8], cell: (CellKind, &[u8])) {
+        self.record(key, cell, None);
+    }
+
+    #[inline]
+    fn record(&mut self, key: &[u8], (kind, name): (CellKind, &[u8]), removed: Option<Identity>) {
+        if !self.removed.is_recording || feed::is_hidden(key) {
             return;
         }
         let record =
@@ -228,7 +255,7 @@ impl Partition {
     ) {
         let cell = (id.kind, &id.name[..]);
         for (dot, entry) in live.iter().filter(|(dot, _)| seen.contains(dot)) {
-            if let Some(removed) = Identity::of(self.id, dot, entry) {
+            if let Some(removed) = Identity::of(self.id, id.kind, dot, entry) {
                 self.record_removed(key, cell, dot, removed);
             }
         }

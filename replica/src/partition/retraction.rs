@@ -2,6 +2,7 @@
 //!
 //! They are the notes of one hidden key, each named by the hashes of its key and of its value.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crdt::{Content, Decimal};
@@ -10,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::Context;
 use crate::error::StoreError;
+use crate::id::NodeId;
 use crate::message::Change;
 use crate::model::feed::{MARKER, RETRACTIONS};
 use crate::model::place::{CellId, CellKind};
@@ -17,6 +19,7 @@ use crate::operation::{ByteString, CELL_BYTES, Failure, Write};
 use crate::partition::Partition;
 use crate::partition::open::OpenKey;
 use crate::partition::pending::{PendingWrite, WriteEnv};
+use crate::partition::references::Reference;
 use crate::partition::removed::Identity;
 use crate::partition::walk::Start;
 use crate::record;
@@ -25,12 +28,15 @@ use crate::store::Txn;
 /// The most entries of one retraction.
 const MAX_ENTRIES: usize = 128;
 
-/// Entries of a key that a node has removed while it was cut off from a majority.
+/// Entries of a key that a node has removed or referred to while it was cut off from a majority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retraction {
     /// The key's stored name.
     pub key: ByteString,
-    removed: Vec<(CellId, Identity)>,
+    /// The node.
+    pub node: NodeId,
+    pub(super) removed: Vec<(CellId, Identity)>,
+    pub(super) references: Vec<(CellId, Reference)>,
 }
 
 pub(super) fn prefix_of(key: &[u8]) -> [u8; 16] {
@@ -50,7 +56,12 @@ impl Retraction {
     /// Returns its approximate size.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        self.removed.iter().map(|(cell, _)| CELL_BYTES + self.key.0.len() + cell.name.len()).sum()
+        let cells = self.removed.iter().map(|(cell, _)| cell).chain(self.references.iter().map(|(cell, _)| cell));
+        cells.map(|cell| CELL_BYTES + self.key.0.len() + cell.name.len()).sum()
+    }
+
+    fn entry_count(&self) -> usize {
+        self.removed.len() + self.references.len()
     }
 
     pub(super) fn to_write(&self) -> Write {
@@ -65,14 +76,26 @@ impl Partition {
             return Ok(());
         }
         let mut retractions: Vec<Retraction> = Vec::new();
+        let mut referring = BTreeSet::new();
         for (key, cell, removed) in self.removed.take() {
-            if self.has_twin(txn, &key, &cell, removed)? {
-                self.note_copies();
-                continue;
+            let mut current = retractions
+                .pop_if(|last| last.key.0 == key && last.entry_count() < MAX_ENTRIES)
+                .unwrap_or_else(|| Retraction {
+                    key: key.clone().into(),
+                    node: self.me.node,
+                    removed: Vec::new(),
+                    references: Vec::new(),
+                });
+            match removed {
+                Some(removed) if self.has_twin(txn, &key, &cell, removed)? => self.note_copies(),
+                Some(removed) => current.removed.push((cell, removed)),
+                None if referring.insert((key.clone(), cell.clone())) => {
+                    current.references.extend(self.reference_of(txn, &key, &cell)?.map(|reference| (cell, reference)));
+                }
+                None => {}
             }
-            match retractions.last_mut().filter(|last| last.key.0 == key && last.removed.len() < MAX_ENTRIES) {
-                Some(last) => last.removed.push((cell, removed)),
-                None => retractions.push(Retraction { key: key.into(), removed: vec![(cell, removed)] }),
+            if current.entry_count() > 0 {
+                retractions.push(current);
             }
         }
         let mut own = PendingWrite::new(WriteEnv { is_blind: false, expiry_sweep: None, ..pending.env });
@@ -86,7 +109,7 @@ impl Partition {
     /// Returns whether a removed entry has been written again with its timestamp. A retraction would remove that copy.
     fn has_twin(&self, txn: &Txn<'_>, key: &[u8], cell: &CellId, removed: Identity) -> Result<bool, StoreError> {
         let cell = self.load_cell(txn, &self.open(txn, key)?, cell.clone())?;
-        Ok(cell.state.live.iter().any(|(dot, entry)| Identity::of(self.id, dot, entry) == Some(removed)))
+        Ok(cell.state.live.iter().any(|(dot, entry)| Identity::of(self.id, cell.id.kind, dot, entry) == Some(removed)))
     }
 
     pub(crate) fn has_unstored_retractions(&self) -> bool {
@@ -120,7 +143,7 @@ impl Partition {
                 return ControlFlow::Break(());
             }
             let retraction = record::decode::<Retraction>(&crdt::reading::winner(&cell.live).unwrap_or_default());
-            bytes += retraction.as_ref().map_or(max_bytes, Retraction::size_bytes);
+            bytes = retraction.as_ref().map_or(max_bytes, |retraction| bytes + retraction.size_bytes());
             found.push(retraction);
             if bytes < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -140,7 +163,9 @@ impl Partition {
         for (id, removed) in &retraction.removed {
             let mut cell = self.load_cell(txn, open, id.clone())?;
             for (dot, entry) in cell.state.live.clone().iter() {
-                let Some(own) = Identity::of(self.id, dot, entry).filter(|own| own.id == removed.id) else { continue };
+                let Some(own) = Identity::of(self.id, id.kind, dot, entry).filter(|own| own.id == removed.id) else {
+                    continue;
+                };
                 let has_gone_on = own.upto > removed.upto;
                 if has_gone_on && removed.amount == Decimal::default() {
                     continue;

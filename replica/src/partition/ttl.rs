@@ -86,6 +86,9 @@ impl Partition {
         let string = &open.record.value.live;
         let values = string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
         let mut labels: Vec<_> = values.flat_map(ttl_dots).map(Label::ValueTtl).collect();
+        if !labels.is_empty() {
+            self.record_reference(&open.key, (CellKind::Value, b""));
+        }
         let is_counter = string.iter().any(|(dot, entry)| number::is_increment(dot, entry));
         if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
             labels.push(Label::KeyTtl);

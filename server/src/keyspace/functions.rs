@@ -66,13 +66,24 @@ pub fn name_of(library: &str) -> Vec<u8> {
 
 /// The cluster's libraries, as far as this node knows.
 #[derive(Debug, Default)]
-pub struct Functions(RwLock<Arc<[Library]>>);
+pub struct Functions(RwLock<Loaded>);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Loaded {
+    pub(crate) libraries: Arc<[Library]>,
+    /// For each library, a number that changes whenever it is loaded.
+    pub(crate) revisions: Arc<[u64]>,
+}
 
 impl Functions {
     /// Returns all libraries, sorted by name.
     #[must_use]
     pub fn all(&self) -> Arc<[Library]> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        self.loaded().libraries
+    }
+
+    pub(crate) fn loaded(&self) -> Loaded {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replaces the libraries with those in the cluster metadata. Of concurrent loads under one name, every node picks
@@ -84,7 +95,8 @@ impl Functions {
             _ => None,
         };
         let libraries = decisions.iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
-        let all = libraries.filter_map(|(_, values)| values.filter_map(read).max()).collect();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = all;
+        let libraries: Arc<[Library]> = libraries.filter_map(|(_, values)| values.filter_map(read).max()).collect();
+        let revisions = libraries.iter().map(|library| decisions.revision(&name_of(&library.name))).collect();
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Loaded { libraries, revisions };
     }
 }

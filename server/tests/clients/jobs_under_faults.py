@@ -61,6 +61,8 @@ def with_celery():
             raise
 
     Channel._brpop_read = counted_pop
+    # Celery's worker crashes if it puts jobs back while it closes a broken connection. Their timeout does it too.
+    Channel.do_restore = False
     app = celery.Celery("faults", broker=f"redis://127.0.0.1:{PORT}/0")
     app.conf.update(
         task_acks_late=True,

@@ -265,6 +265,12 @@ impl Cluster {
         self.announce_links();
     }
 
+    /// Tells all nodes who has missed a move.
+    pub fn set_late(&mut self, nodes: &[usize]) {
+        let late: Vec<_> = nodes.iter().map(|node| self.replicas[*node].actor.node).collect();
+        self.replicas.iter_mut().for_each(|replica| replica.core.set_late_nodes(late.clone()));
+    }
+
     /// Cuts the link between two nodes, which both go on reaching the others.
     pub fn cut_link(&mut self, one: usize, other: usize) {
         self.network.cut(one, other);

@@ -1,5 +1,7 @@
 //! Moves all keys to another partition and back, in the middle of scenarios. The specification knows nothing of moves.
 
+mod missed;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -79,6 +81,7 @@ impl Leg<'_> {
                 // It borrows the keys, if it reaches an owner.
                 let _ = self.transfer(isolated);
             }
+            self.cluster.borrow_mut().set_late(&[isolated]);
             self.cluster.borrow_mut().split(&[]);
             self.cluster.borrow_mut().advance(2 * SETTLE_MS);
             self.transfer(0).or_else(|_| self.transfer(0)).unwrap();
@@ -90,6 +93,7 @@ impl Leg<'_> {
             .now_or_never()
             .unwrap()
             .unwrap();
+        self.cluster.borrow_mut().set_late(&[]);
         let left = self.cluster.borrow_mut().ask(0, Request::new(self.source, "", Operation::Count));
         assert!(matches!(left, Answer::Count(0, _)), "{left:?}");
     }
@@ -169,30 +173,4 @@ a: GET {t}s1 => \"new\"
 a: HPEXPIRETIME {t}h0 FIELDS 1 p => 1900000000001";
     let scenario = Scenario::parse(text);
     scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
-}
-
-#[test]
-fn every_kind_of_value_gets_the_ttl_of_a_node_that_misses_its_move() {
-    let of_key = ["PEXPIREAT {t}# @", "PERSIST {t}#", "PEXPIRETIME {t}#"];
-    let of_field = ["HPEXPIREAT {t}# @ FIELDS 1 p", "HPERSIST {t}# FIELDS 1 p", "HPEXPIRETIME {t}# FIELDS 1 p"];
-    for (key, write, [expire, persist, read]) in [
-        ("s0", "SET {t}# 1", of_key),
-        ("s0", "INCR {t}#", of_key),
-        ("s0", "INCRBYFLOAT {t}# 0.5", of_key),
-        ("h0", "HINCRBY {t}# p 1", of_key),
-        ("h0", "HSET {t}# p 1", of_field),
-        ("h0", "HINCRBY {t}# p 1", of_field),
-    ] {
-        let [short, long] = ["1900000000000", "1900000000009"].map(|ms| expire.replace('@', ms));
-        for (before, late, expected) in [
-            (read, &*long, "1900000000009"),
-            (&short, &long, "1900000000009"),
-            (&long, &short, "1900000000000"),
-            (&short, persist, "-1"),
-        ] {
-            let text = format!("== late 3\na: {write}\na: {before}\ncut c\nc: {late}\nmove 0\na: {read} => {expected}");
-            let scenario = Scenario::parse(&text.replace('#', key));
-            scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
-        }
-    }
 }

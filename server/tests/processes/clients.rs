@@ -23,7 +23,7 @@ fn port(node: &Process) -> &str {
 fn run(program: &str, script: &str, arguments: &[&str]) {
     let path = format!("{}/tests/clients/{script}", env!("CARGO_MANIFEST_DIR"));
     // One that waits for a lost job fails.
-    stdout_of(&Command::new("timeout").args(["600", program, &path]).args(arguments).output().expect("timeout runs"));
+    stdout_of(&Command::new("timeout").args(["300", program, &path]).args(arguments).output().expect("timeout runs"));
 }
 
 #[test]

@@ -109,6 +109,29 @@ impl Keys<'_, '_> {
             .map(drop)
     }
 
+    /// Joins the TTLs and values of a retraction's node with those that have left this partition and come back without it.
+    pub fn rejoin_ttls(&mut self, retraction: &Retraction) -> Result<(), Failure> {
+        self.change_stored(&retraction.key.0, |partition, txn, open, own| {
+            partition.rejoin_ttls(txn, open, retraction, own)
+        })
+        .map(drop)
+    }
+
+    /// Announces a write to a note that names a stream's entries by their dots. See [`Retraction::known_entries`].
+    pub fn refer_to_entries(&mut self, key: &[u8], note: &[u8]) -> Result<(), StoreError> {
+        let stored = self.locate(key)?;
+        let partition = self.partitions.current();
+        if partition.removed.cut_off_at.is_some() {
+            // Once in a netsplit is enough.
+            let cell = self.stored_cell(key, &CellId { kind: CellKind::Note, name: note.to_vec() })?;
+            if cell.live.dots().any(|dot| partition.is_private(dot)) {
+                return Ok(());
+            }
+        }
+        self.partitions.current_mut().record_reference(&stored, (CellKind::Note, note));
+        Ok(())
+    }
+
     /// Stores a retraction.
     pub fn put_retraction(&mut self, retraction: &Retraction) -> Result<(), Failure> {
         self.write_hidden(Retraction::HIDDEN_KEY, &retraction.to_write())

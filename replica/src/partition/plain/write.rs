@@ -163,8 +163,18 @@ impl<'w, 's> PlainWrite<'w, 's> {
         if let Some((dot, _)) = self.open.value {
             self.record_removed((CellKind::Value, b""), &dot, self.open.fingerprint);
         }
+        self.record_removed_ttl();
+    }
+
+    #[inline]
+    fn record_removed_ttl(&mut self) {
         if let Some(ttl) = self.open.ttl {
-            self.record_removed((CellKind::Deadline, b""), &ttl.dot, ttl.fingerprint);
+            self.partition.record_removed(
+                self.key,
+                (CellKind::Deadline, b""),
+                &ttl.dot,
+                Identity::of_ttl(ttl.fingerprint, ttl.ms),
+            );
         }
     }
 
@@ -332,8 +342,9 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         let single = self.open.value.zip(value.as_ref()).and_then(|((dot, _), entry)| Single::of(dot, entry));
         assert_eq!(single.is_some(), self.open.value.is_some(), "the open key's value is plain");
-        if let Some(old) = old {
-            self.record_removed((CellKind::Deadline, b""), &old.dot, old.fingerprint);
+        self.record_removed_ttl();
+        if matches!(label, Label::ValueTtl(_)) {
+            self.partition.record_reference(self.key, (CellKind::Value, b""));
         }
         self.replace_ttl(old.map(|ttl| ttl.dot), Some((&label, ms)));
         self.save(single.map(|single| single.dot), single.as_ref());

@@ -12,7 +12,7 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, on_connection, on_keys};
 use crate::glob;
-use crate::keyspace::functions::{Function, Library, name_of};
+use crate::keyspace::functions::{Function, Library, Loaded, name_of};
 use crate::keyspace::rdb::{self, output::libraries_payload};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -71,10 +71,12 @@ pub(super) fn inline_library(command: &mut [ByteString], node: &Node) {
     if let [name, function, ..] = command
         && ["FCALL", "FCALL_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
     {
-        let libraries = node.functions.all();
+        let Loaded { libraries, revisions } = node.functions.loaded();
         if let Some((at, found)) = find(&libraries, &function.0) {
             *name = ByteString::from(if name.0.len() == 5 { "EVAL" } else { "EVAL_RO" });
             *function = libraries[at].call(&found).into();
+            // An interpreter keeps the variables of a source, and a library that was loaded again must start with new ones.
+            function.0.extend(format!("\n--{:x}", revisions[at]).bytes());
         }
     }
 }
@@ -180,13 +182,15 @@ fn restore(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> 
             ));
         }
     };
+    let mut restored = Vec::new();
     for code in rdb::libraries(arguments.get(2), replica::MAX_DECISIONS_BYTES as u64)? {
-        add(&code, policy == "REPLACE", &mut libraries, node).map_err(|refused| match refused {
+        let name = add(&code, policy == "REPLACE", &mut libraries, node).map_err(|refused| match refused {
             Reply::Error(why) if why.starts_with("ERR Library '") => Reply::error(why.replace('\'', "")),
             other => other,
         })?;
+        restored.push(name);
     }
-    for library in libraries.iter().filter(|library| !before.contains(library)) {
+    for library in libraries.iter().filter(|library| restored.contains(&library.name)) {
         store_library(&library.name, Some(&library.encode()), node)?;
     }
     let mut removed = before.iter().filter(|old| libraries.iter().all(|library| library.name != old.name));

@@ -1,5 +1,6 @@
 -- The environment that all scripts of an interpreter share, and the functions that run them. No script can affect the
--- next: it reaches every shared table through a read-only one, and only KEYS and ARGV can be assigned.
+-- next: it reaches every shared table through a read-only one, and only KEYS and ARGV can be assigned. Only a library
+-- keeps its own variables.
 local prelude, globals, redis = ...
 local hidden, READ_ONLY, plain, pack, reset = prelude.hidden, prelude.read_only_error, prelude.plain, prelude.pack,
     prelude.reset

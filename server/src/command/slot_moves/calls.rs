@@ -23,7 +23,7 @@ const LISTED_RETRACTION_BYTES: usize = 32 * 1024;
 pub(super) struct Piece {
     pub(super) removal: Removal,
     pub(super) cargo: Cargo,
-    groups: groups::Progress,
+    groups: Vec<groups::Progress>,
     retractions: Vec<Retraction>,
 }
 
@@ -150,6 +150,10 @@ pub(crate) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Resu
         TransferCall::Retractions(after) => encode(&keys.retractions_after(&after.0, LISTED_RETRACTION_BYTES)?),
         TransferCall::EndRetractions(applied, names) => {
             applied.iter().try_for_each(|retraction| keys.retract(retraction))?;
+            for retraction in &applied {
+                keys.rejoin_ttls(retraction)?;
+                groups::rejoin(retraction, keys, node)?;
+            }
             encode(&keys.remove_retractions(names)?)
         }
     };
@@ -256,7 +260,7 @@ fn deliver(
         };
         receipt
             .dots
-            .union(&gains.count(name, keys, |keys| groups::import(name, cargo, groups, keys, node, import_cells))?);
+            .union(&gains.count(name, keys, |keys| groups::import(name, cargo, &groups, keys, node, import_cells))?);
         receipt.removals.push(removal);
     }
     ledger.add(scope, &receipt, keys).map(|()| true)
@@ -272,7 +276,7 @@ fn borrow(
     for Piece { removal, cargo, groups, .. } in pieces {
         let name = &removal.name.0;
         let import_cells = |cargo, keys: &mut Keys<'_, '_>| loans::borrow(source, name, cargo, keys);
-        gains.count(name, keys, |keys| groups::import(name, cargo, groups, keys, node, import_cells))?;
+        gains.count(name, keys, |keys| groups::import(name, cargo, &groups, keys, node, import_cells))?;
     }
     Ok(())
 }

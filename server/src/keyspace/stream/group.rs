@@ -220,6 +220,9 @@ impl Notes {
     /// # Errors
     /// The failure of a write.
     pub fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<u64, replica::Failure> {
+        for (name, _) in self.puts.iter().filter(|(name, _)| name.0.starts_with(b"g")) {
+            keys.refer_to_entries(key, &name.0)?;
+        }
         if !self.puts.is_empty() {
             keys.write(key, &Write::Put(CellKind::Note, self.puts))?;
         }

@@ -98,6 +98,11 @@ pub(super) fn of_copy(note: &[u8]) -> Option<(EntryId, Option<u64>, bool)> {
 }
 
 impl Marks {
+    /// The marks of a group that has read nothing.
+    pub(crate) fn none() -> Self {
+        Self { last: EntryId::MIN, entries_read: EntriesRead::Derived, marks: Vec::new(), dots: Vec::new() }
+    }
+
     /// Reads a group's note.
     pub(crate) fn of(cell: &CellState) -> Option<Self> {
         let siblings = reading::siblings(&cell.live);
@@ -137,6 +142,16 @@ impl Marks {
         })
     }
 
+    /// Returns an id up to which each writer of its note has read all the entries that it knew.
+    pub(crate) fn floor(&self) -> EntryId {
+        let is_exact = |mark: &Mark| mark.seen.is_some() && mark.unread.is_empty();
+        self.marks
+            .iter()
+            .map(|mark| if is_exact(mark) { mark.last } else { EntryId::MIN })
+            .min()
+            .unwrap_or(EntryId::MIN)
+    }
+
     /// Returns whether it means something else in another partition.
     pub(crate) fn has_dots(&self) -> bool {
         !matches!(&self.marks[..], [Mark { seen: None, .. }])
@@ -156,9 +171,9 @@ impl Marks {
     }
 
     /// The note for a merge of two copies, which has read all entries up to an id but these.
-    pub(crate) fn note_of_merge(last: EntryId, unread: Vec<EntryId>) -> ByteString {
+    pub(crate) fn note_of_merge(last: EntryId, unread: Vec<EntryId>, read: EntriesRead) -> ByteString {
         let unread: BTreeSet<EntryId> = unread.into_iter().filter(|id| *id <= last).collect();
-        note(last, &[Mark { last, seen: None, unread: unread.into_iter().collect() }], EntriesRead::Derived)
+        note(last, &[Mark { last, seen: None, unread: unread.into_iter().collect() }], read)
     }
 
     /// Ties the note of a copy to the entries that were just written, so that it covers no concurrent ones.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use replica::PartitionId;
 use replica::wal::Changes;
+use replica::{NodeId, PartitionId};
 use tokio::sync::Notify;
 
 use crate::keyspace::slots::Known;
@@ -18,11 +18,17 @@ pub(crate) struct Strays {
     pub(crate) has_suspects: Notify,
     /// The partitions that may have retractions.
     retracting: Mutex<BTreeSet<PartitionId>>,
+    /// See [`replica::Core::set_late_nodes`].
+    late_nodes: Mutex<BTreeSet<NodeId>>,
     /// Whether the node has an application, whose procedures can store any key in any partition.
     pub(super) has_application: bool,
 }
 
 impl Strays {
+    pub(crate) fn late_nodes(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.late_nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn retracting(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
         self.retracting.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -99,3 +99,51 @@ fn short_route_on_three_nodes_matches_the_general_one() {
         }
     }
 }
+
+#[test]
+fn command_on_several_slots_keeps_its_place_in_a_transaction_and_in_a_pipeline() {
+    let many: String = (0..40).map(|number| format!(" {number}")).collect();
+    let families = [
+        (
+            "SET a ab; SET b bc".to_owned(),
+            "MGET a b; EXISTS a b; TOUCH a b; LCS a b; BITOP AND d a b; COPY a d; RENAME a d; RENAMENX a d; MSETNX a 1 d 2",
+        ),
+        ("PFADD a 1 2; PFADD b 2 3".to_owned(), "PFCOUNT a b; PFMERGE d a b"),
+        (
+            format!("SADD a 1 99; SADD b{many}"),
+            "SINTER a b; SDIFF a b; SUNION a b; SINTERCARD 2 a b; SINTERSTORE d a b; SDIFFSTORE d a b; SUNIONSTORE d a b; SORT a STORE d",
+        ),
+        (
+            format!("ZADD a 1 1 2 99; ZADD b{many}"),
+            "ZINTER 2 a b; ZDIFF 2 a b; ZUNION 2 a b; ZINTERCARD 2 a b; ZINTERSTORE d 2 a b; ZDIFFSTORE d 2 a b; ZUNIONSTORE d 2 a b; \
+             ZRANGESTORE d a 0 -1; ZMPOP 2 d a MIN",
+        ),
+        (
+            "GEOADD a 1 1 x".to_owned(),
+            "GEOSEARCHSTORE d a FROMMEMBER x BYRADIUS 1 km; GEORADIUSBYMEMBER a x 1 km STORE d",
+        ),
+        ("RPUSH a 1".to_owned(), "LMPOP 2 d a LEFT; BLPOP d a 1"),
+        ("XADD a 1 f v; XADD b 1 f v".to_owned(), "XREAD STREAMS a b 0 0"),
+        ("JSON.SET a $ 1; JSON.SET b $ 2".to_owned(), "JSON.MGET a b $"),
+    ];
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--auto-slots", "0", "--timeout-ms", "15000"]);
+    let single = in_memory(&["--workers", "2"]);
+    for mut client in [nodes[0].client(), single.client()] {
+        for (setup, command) in
+            families.iter().flat_map(|(setup, all)| all.split("; ").map(move |command| (setup, command)))
+        {
+            let setup = format!("DEL a b d; {setup}");
+            let lines = [command, "DEL a", "DEL b", "EXISTS d"];
+            client.run_all(&setup);
+            let expected = lines.map(|line| client.run(line));
+
+            client.run_all(&format!("{setup}; MULTI; {}", lines.join("; ")));
+            assert_eq!(client.run("EXEC"), expected.join("\n"), "{command} in a transaction");
+
+            client.run_all(&setup);
+            client.send(&lines.map(|line| crate::support::request(&words(line))).concat());
+            assert_eq!(lines.map(|_| client.receive_text()), expected, "{command} in a pipeline");
+        }
+    }
+}

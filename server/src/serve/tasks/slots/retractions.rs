@@ -1,13 +1,14 @@
-//! The task that delivers and discards the retractions of nodes that were cut off.
+//! The task that delivers and discards the retractions of nodes that were cut off, and keeps expired keys until that is done.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use replica::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::strays::may_transfer;
 use crate::command::slot_moves::search::{Searcher, for_each};
 use crate::node::Node;
+use crate::node::slot_moves::roster;
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// The time that a node takes at most to learn the slot rules of the nodes that it reaches.
@@ -15,28 +16,47 @@ const GOSSIP_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(node: &Node) {
     let strays = &node.slot_moves.strays;
-    let mut view = node.view();
-    let mut viewed_since = Instant::now();
+    let mut last_roster = None;
+    let mut unchanged_since = Instant::now();
     loop {
-        sleep(PAUSE).await;
-        if !Arc::ptr_eq(&view, &node.view()) {
-            view = node.view();
-            viewed_since = Instant::now();
+        let roster = roster(&node.view());
+        // This node cannot know what it has missed. Of two nodes, neither moves keys alone.
+        if roster.members.len() > 2 && (last_roster.is_none() || !roster.has_majority()) {
+            strays.late_nodes().insert(node.id);
         }
-        if strays.retracting().is_empty() || !may_transfer(node) || node.slots.is_moving() {
-            continue;
-        }
-        let has_current_rules = viewed_since.elapsed() >= GOSSIP_TIME;
-        let own: Vec<_> =
-            strays.retracting().extract_if(.., |partition| view.coordinator(*partition) == Some(node.id)).collect();
-        let searcher = Searcher::new(node);
-        let settle = async |partition| {
-            if searcher.settle_retractions(partition, has_current_rules).await.is_err() || !has_current_rules {
-                strays.retracting().insert(partition);
-            }
-            Ok(())
+        let is_unsearched = |member: &NodeId| {
+            roster.members.contains(member) && node.slots.known().state.has_unsearched(&[*member].into())
         };
-        // It never fails as a whole.
-        let _ = for_each(own, &settle).await;
+        let absent: Vec<_> = roster.members.difference(&roster.alive).copied().filter(is_unsearched).collect();
+        strays.late_nodes().extend(absent);
+        if last_roster.replace(roster.clone()).as_ref() != Some(&roster) {
+            unchanged_since = Instant::now();
+        }
+        let has_current_rules = unchanged_since.elapsed() >= GOSSIP_TIME;
+        if !node.slots.is_moving() {
+            if !strays.retracting().is_empty() && may_transfer(node) {
+                settle_all(has_current_rules, node).await;
+            }
+            if has_current_rules && roster.has_majority() {
+                strays.late_nodes().retain(is_unsearched);
+            }
+        }
+        sleep(PAUSE).await;
     }
+}
+
+async fn settle_all(has_current_rules: bool, node: &Node) {
+    let strays = &node.slot_moves.strays;
+    let view = node.view();
+    let own: Vec<_> =
+        strays.retracting().extract_if(.., |partition| view.coordinator(*partition) == Some(node.id)).collect();
+    let searcher = Searcher::new(node);
+    let settle = async |partition| {
+        if searcher.settle_retractions(partition, has_current_rules).await.is_err() || !has_current_rules {
+            strays.retracting().insert(partition);
+        }
+        Ok(())
+    };
+    // It never fails as a whole.
+    let _ = for_each(own, &settle).await;
 }
