@@ -431,6 +431,7 @@ impl<'b> Unpacker<'b> {
         Decimal::from_parts(whole, part).ok_or_else(|| damaged("invalid counter total"))
     }
 
+    #[inline(always)]
     fn entry(&mut self) -> Result<Entry, StoreError> {
         let at = self.timestamp()?;
         let tag = self.byte()?;

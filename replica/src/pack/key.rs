@@ -146,9 +146,16 @@ pub(crate) fn pack_cell(cell: &CellState, actors: &mut ActorTable) -> Vec<u8> {
 }
 
 pub(crate) fn unpack_cell(bytes: &[u8], actors: &ActorTable) -> Result<CellState, StoreError> {
+    let mut cell = CellState::default();
+    unpack_cell_into(&mut cell, bytes, actors).map(|()| cell)
+}
+
+/// As [`unpack_cell`], into an empty cell.
+#[inline]
+pub(crate) fn unpack_cell_into(cell: &mut CellState, bytes: &[u8], actors: &ActorTable) -> Result<(), StoreError> {
     let mut unpacker = open(bytes, actors)?;
-    let cell = unpacker.cell()?;
-    unpacker.end().map(|()| cell)
+    unpacker.cell_into(cell)?;
+    unpacker.end()
 }
 
 pub(crate) fn pack_meta(meta: &Meta, actors: &mut ActorTable) -> Vec<u8> {

@@ -12,7 +12,7 @@ use crate::message::KeyState;
 use crate::model::feed;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
-use crate::pack::{key, plain};
+use crate::pack::{ActorTable, key, plain};
 use crate::partition::Partition;
 use crate::partition::expiry::{Expired, Ttls, hide_expired, hide_field};
 use crate::partition::meter::MemoryMeter;
@@ -143,28 +143,40 @@ fn with_ttl_cell(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
     ids
 }
 
-/// The cells of a read, with their states where a scan has loaded them. It stops growing when the request is over its
-/// memory limit.
+/// The cells of a read. A state is empty unless a scan has loaded it. It stops growing when the request is over its memory limit.
 struct Selection<'m> {
-    cells: Vec<(CellId, Option<CellState>)>,
+    cells: Vec<(CellId, CellState)>,
     memory_meter: &'m MemoryMeter,
 }
 
 impl Selection<'_> {
-    fn add(&mut self, id: CellId, state: Option<CellState>) -> ControlFlow<()> {
-        if self
-            .memory_meter
-            .charge(CELL_BYTES + id.name.len() + state.as_ref().map_or(0, CellState::value_bytes))
-            .is_err()
-        {
-            return ControlFlow::Break(());
-        }
+    fn add(&mut self, id: CellId, state: CellState) -> ControlFlow<()> {
         self.cells.push((id, state));
-        ControlFlow::Continue(())
+        self.charge_last()
+    }
+
+    /// Adds a cell without charging it. It is decoded in its place, since moving a state costs as much as decoding it.
+    #[inline]
+    fn decode(
+        &mut self,
+        (kind, name): (CellKind, &[u8]),
+        record: &[u8],
+        actors: &ActorTable,
+    ) -> Result<&CellState, StoreError> {
+        let index = self.cells.len();
+        self.cells.push((CellId { kind, name: name.to_vec() }, CellState::default()));
+        key::unpack_cell_into(&mut self.cells[index].1, record, actors)?;
+        Ok(&self.cells[index].1)
+    }
+
+    #[inline]
+    fn charge_last(&self) -> ControlFlow<()> {
+        let bytes = self.cells.last().map_or(0, |(id, state)| CELL_BYTES + id.name.len() + state.value_bytes());
+        if self.memory_meter.charge(bytes).is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
     fn extend(&mut self, mut ids: impl Iterator<Item = CellId>) {
-        let _ = ids.try_for_each(|id| self.add(id, None));
+        let _ = ids.try_for_each(|id| self.add(id, CellState::default()));
     }
 }
 
@@ -284,25 +296,24 @@ impl Partition {
         let mut selection = Selection { cells: Vec::new(), memory_meter: loading };
         self.select(txn, &open, loaded, &mut selection)?;
         loading.charge(0)?;
-        let mut selected = selection.cells;
-        if open.record.has_ttl && !selected.iter().any(|(id, _)| id.kind == CellKind::Deadline) {
-            selected.push((CellId::deadline(), None));
+        let mut cells = selection.cells;
+        if open.record.has_ttl && !cells.iter().any(|(id, _)| id.kind == CellKind::Deadline) {
+            cells.push((CellId::deadline(), CellState::default()));
         }
-        let mut cells = Vec::with_capacity(selected.len());
         let has_value = reading::is_present(&open.record.value.live);
         let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
-        for (id, scanned) in selected {
-            let is_charged = scanned.is_some();
-            let state = match (scanned, id.kind) {
-                (Some(state), _) => state,
-                (None, CellKind::Value) => std::mem::take(&mut open.record.value),
-                (None, CellKind::Deadline) => ttl_cell.take().unwrap_or_default(),
-                (None, _) => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
+        let mut has_absent = false;
+        for (id, state) in cells.iter_mut().filter(|(_, state)| state.is_empty()) {
+            *state = match id.kind {
+                CellKind::Value => std::mem::take(&mut open.record.value),
+                CellKind::Deadline => ttl_cell.take().unwrap_or_default(),
+                _ => self.stored_cell(txn, &open, id)?.unwrap_or_default().0,
             };
-            if !state.is_empty() {
-                loading.charge(if is_charged { 0 } else { state.value_bytes() })?;
-                cells.push((id, state));
-            }
+            has_absent |= state.is_empty();
+            loading.charge(state.value_bytes())?;
+        }
+        if has_absent {
+            cells.retain(|(_, state)| !state.is_empty());
         }
         if expired == Expired::Nothing {
             if has_due_fields {
@@ -337,9 +348,11 @@ impl Partition {
                         .copied()
                         .and_then(CellKind::from_code)
                         .ok_or_else(|| StoreError("unknown cell kind".to_owned()))?;
-                    let state =
-                        (kind != CellKind::Deadline).then(|| key::unpack_cell(record, &self.actors)).transpose()?;
-                    Ok(ids.add(CellId { kind, name: rest[1..].to_vec() }, state))
+                    if kind == CellKind::Deadline {
+                        return Ok(ids.add(CellId { kind, name: rest[1..].to_vec() }, CellState::default()));
+                    }
+                    ids.decode((kind, &rest[1..]), record, &self.actors)?;
+                    Ok(ids.charge_last())
                 })
             }
             Read::Slice { kind, from, to } => {
@@ -360,7 +373,7 @@ impl Partition {
                     {
                         return ControlFlow::Break(());
                     }
-                    ids.add(CellId { kind: *kind, name: name.to_vec() }, Some(state.clone()))
+                    ids.add(CellId { kind: *kind, name: name.to_vec() }, state.clone())
                 })
             }
             Read::After { kind, name, count } => {
@@ -424,13 +437,17 @@ impl Partition {
                 step += 1;
                 return Ok(ControlFlow::Continue(()));
             }
-            let state = key::unpack_cell(record, &self.actors)?;
-            if !reading::is_present(&state.live) {
+            let is_present = reading::is_present(&ids.decode((kind, name), record, &self.actors)?.live);
+            step += u64::from(is_present);
+            if !is_present || step <= steps.start {
+                ids.cells.pop();
                 return Ok(ControlFlow::Continue(()));
             }
-            step += 1;
-            let is_full = step > steps.start && ids.add(CellId { kind, name: name.to_vec() }, Some(state)).is_break();
-            Ok(if is_full || step == steps.end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            Ok(if ids.charge_last().is_break() || step == steps.end {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
         })?;
         if matches!(start, Start::Last | Start::Before(_)) {
             ids.cells.reverse();

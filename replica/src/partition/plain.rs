@@ -169,6 +169,12 @@ impl Partition {
         }
     }
 
+    /// As [`Partition::fingerprint_of`], for a cell that may be a note.
+    #[inline]
+    pub(super) fn fingerprint_in(&self, kind: CellKind, single: &Single<'_>) -> u64 {
+        if kind == CellKind::Note { fingerprint(single.at, b"") } else { self.fingerprint_of(single) }
+    }
+
     /// Opens a key unless it is open. Returns whether it is plain, with nothing expired.
     #[inline]
     pub(super) fn open_plain(

@@ -48,9 +48,9 @@ impl Partition {
             }
             let (dot, fingerprint) = plain::read_cell(record, &self.actors, |single| match single.payload {
                 Payload::Labelled(..) => None,
-                _ if kind == CellKind::Note => None,
+
                 Payload::Tally(_) if needs_resets => None,
-                _ => seen.contains(&single.dot).then(|| (single.dot, self.fingerprint_of(single))),
+                _ => seen.contains(&single.dot).then(|| (single.dot, self.fingerprint_in(kind, single))),
             })??;
             cells.all.push(PlainCell {
                 path: cells.paths.len()..cells.paths.len() + path.len(),

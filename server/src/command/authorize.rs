@@ -117,7 +117,7 @@ fn required_permissions<'a>(command: &Command, arguments: &Arguments<'a>) -> Req
 
 /// Makes a command that may block fail once its user may no longer run it.
 pub(super) fn while_allowed(step: Step, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    if !session.has_connection() || matches!(step, Step::Reply(_)) {
+    if !session.has_connection() || matches!(step, Step::Reply(_) | Step::Short(..)) {
         return step;
     }
     let words = arguments.to_kept();

@@ -256,6 +256,19 @@ pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand>
     })
 }
 
+/// Returns the partition of a command that has one key in a cluster, and is neither queued nor blocking.
+pub(crate) fn only_partition(
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Node,
+) -> Option<replica::PartitionId> {
+    let command = registry::find(arguments.get(0))?;
+    let has_one_key =
+        command.keys == ONE_KEY && !command.has(Flags::MOVABLE_KEYS.and(Flags::BLOCKING).and(Flags::NO_SCRIPT));
+    let is_usual = session.transaction.is_none() && !node.is_standalone() && !node.slots.is_moving();
+    (has_one_key && is_usual).then(|| node.slots.partition_in(session.database, arguments.get(1)))
+}
+
 /// Returns whether a command reads one stream without blocking, which is one request.
 fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
     command.group == "stream"

@@ -41,6 +41,7 @@ use crate::request::flow::Step;
 use crate::request::session::{Continuation, Mode, Session};
 use crate::request::short::Short;
 use crate::resp::{Access, Limits, Protocol, Reply, Scan, Scanner};
+use crate::runtime::held_writes::HeldWrite;
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
 use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
@@ -167,6 +168,8 @@ struct Connection {
     move_timeout: Rc<Cell<Option<(u64, Reply)>>>,
     /// Set when the next command has had its turn behind blocked clients: whether its first key was empty then.
     turn_in_line: Rc<Cell<Option<bool>>>,
+    /// The partition of the next command, if that is a write to be [held](super::held_writes).
+    held_in: Cell<Option<replica::PartitionId>>,
     /// The digests of the scripts that it has run in a cluster.
     known_scripts: Vec<u64>,
     /// A command was executed since the last turn ended.
@@ -206,6 +209,7 @@ impl Connection {
             is_delayed: Cell::new(false),
             move_timeout: Rc::default(),
             turn_in_line: Rc::default(),
+            held_in: Cell::new(None),
             known_scripts: Vec::new(),
             has_executed: false,
             is_closing: false,
@@ -442,6 +446,7 @@ impl Connection {
                     if self.node.interests.has_pops() && turn_in_line.is_none() && self.waits_in_line(&arguments) {
                         break;
                     }
+                    self.held_in.set(None);
                     if self.outbox.in_flight() > 0 {
                         self.decide_order(&arguments, len);
                         if !self.outbox.has_room() {
@@ -528,15 +533,24 @@ impl Connection {
         };
         // A script may have to gather its keys and start again, which it cannot once it is overtaken.
         let may_gather = simple.is_none() && self.new_script(arguments).is_some();
-        let runs_alone =
-            may_overtake || may_gather || simple.map_or_else(|| dispatch::is_in_turn(arguments), |it| it.is_in_turn);
+        let runs_alone = may_gather || simple.map_or_else(|| dispatch::is_in_turn(arguments), |it| it.is_in_turn);
         // Between nodes, a long command could overtake others or be overtaken.
         let source_bytes = simple.map_or_else(|| scripting::source_bytes(arguments, &self.node), |_| 0);
         let is_long = len + source_bytes > IN_ORDER_BYTES;
         // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command that first
         // reads from the owners would be overtaken by later ones.
         let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
-        self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
+        let runs_alone = runs_alone || is_long || reads_first || self.session.tracking.is_some();
+        let held = &self.outbox.held_writes;
+        let mut partition = None;
+        if (may_overtake || held.len() > 0) && !runs_alone {
+            partition = dispatch::only_partition(arguments, &self.session, &self.node);
+        }
+        if held.len() > 0 && partition.is_none_or(|partition| held.has(partition)) {
+            held.blocks_next.set(true);
+        }
+        self.held_in.set(partition.filter(|_| may_overtake));
+        self.outbox.runs_alone.set(runs_alone || (may_overtake && partition.is_none()));
     }
 
     /// Returns the digest of a script that this connection has not run yet, if it may need keys of other slots. During a
@@ -553,6 +567,10 @@ impl Connection {
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
     fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
+        // Held writes would wait for this, and a slot move for them.
+        if self.outbox.held_writes.len() > 0 {
+            return self.outbox.held_writes.blocks_next.set(true);
+        }
         self.is_delayed.set(true);
         let delay = async move {
             event.await;
@@ -666,6 +684,16 @@ impl Connection {
                 reply.set(Some(so_far));
                 Reply::Null
             });
+        }
+        if let Some(partition) = self.held_in.take() {
+            self.outbox.held_writes.add(HeldWrite {
+                partition,
+                step,
+                in_flight,
+                node: Arc::clone(&self.node),
+                worker: self.worker.clone(),
+            });
+            return self.outbox.release_held_writes();
         }
         in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();

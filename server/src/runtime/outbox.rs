@@ -12,6 +12,7 @@ use tokio::task::AbortHandle;
 
 use crate::command::spec::KeyList;
 use crate::resp::{Protocol, Reply};
+use crate::runtime::held_writes::HeldWrites;
 
 /// The limit on a connection's commands in flight. Above it, reading stops.
 const MAX_PIPELINE: usize = 1_024;
@@ -60,6 +61,9 @@ pub struct Outbox {
     pub(super) closes_on_no_quorum: Cell<bool>,
     /// The first slot whose reply is withheld, because the connection closes there.
     cut_slot: Cell<Option<u64>>,
+    /// The number of slots without a reply.
+    unanswered: Cell<usize>,
+    pub(super) held_writes: HeldWrites,
 }
 
 impl Outbox {
@@ -79,18 +83,39 @@ impl Outbox {
     /// needed.
     #[inline]
     pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<KeyList<'k>>) -> bool {
-        if self.in_flight() == 0 && self.has_reads.take() {
-            self.read_key_bits.iter().for_each(|word| word.set(0));
+        if self.in_flight() == 0 {
+            self.forget_reads();
         }
         self.has_reads.get()
             && keys()
                 .is_none_or(|keys| keys.into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0))
     }
 
+    fn forget_reads(&self) {
+        if self.has_reads.take() {
+            self.read_key_bits.iter().for_each(|word| word.set(0));
+        }
+    }
+
+    fn count_answer(&self) {
+        self.unanswered.set(self.unanswered.get() - 1);
+        self.release_held_writes();
+    }
+
+    /// Starts the held writes, if nothing else is in flight.
+    #[inline]
+    pub(super) fn release_held_writes(&self) {
+        if self.held_writes.len() > 0 && self.held_writes.len() == self.unanswered.get() {
+            self.forget_reads();
+            self.held_writes.release();
+        }
+    }
+
     pub(super) fn open_slot(&self) -> SlotId {
         let mut slots = self.slots.borrow_mut();
         debug_assert!(slots.len() < MAX_PIPELINE, "a command starts only if there is room");
         slots.push_back(None);
+        self.unanswered.set(self.unanswered.get() + 1);
         SlotId(self.first_slot.get() + slots.len() as u64 - 1)
     }
 
@@ -98,6 +123,7 @@ impl Outbox {
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
         if self.closes_on_no_quorum.get() && replies.iter().any(lacks_quorum) {
             self.cut_slot.set(Some(self.cut_slot.get().map_or(slot.0, |cut| cut.min(slot.0))));
+            self.count_answer();
             return self.wake();
         }
         self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
@@ -105,6 +131,7 @@ impl Outbox {
 
     /// As [`Outbox::fill`], with a function that appends the encoded replies.
     pub(super) fn fill_with(&self, slot: SlotId, append: impl FnOnce(&mut Vec<u8>)) {
+        self.count_answer();
         let mut slots = self.slots.borrow_mut();
         let index = (slot.0 - self.first_slot.get()) as usize;
         debug_assert!(matches!(slots.get(index), Some(None)), "each open slot is filled once");
@@ -209,6 +236,7 @@ impl Outbox {
         let in_flight = self.in_flight();
         let expected_bytes = in_flight * self.reply_size_estimate();
         !self.is_blocked()
+            && !self.held_writes.blocks_next.get()
             && self.cut_slot.get().is_none()
             && (in_flight == 0 || (!self.runs_alone.get() && expected_bytes < MAX_UNSENT_BYTES))
             && in_flight < MAX_PIPELINE
@@ -229,7 +257,7 @@ impl Outbox {
         self.ready_replies.take()
     }
 
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.has_event.set(true);
         self.waker.take().into_iter().for_each(Waker::wake);
     }

@@ -35,6 +35,7 @@ enum Op {
 
 fn random_op(rng: &mut fastrand::Rng, usual: CellKind, now_ms: u64) -> Op {
     let kind = if rng.u8(..8) == 0 { KINDS[rng.usize(1..6)] } else { usual };
+    let kind = if kind == CellKind::Entry && rng.bool() { CellKind::Note } else { kind };
     let value = [&b"1"[..], b"2.5", b"text", b"9223372036854775807"][rng.usize(..4)];
     let names: Vec<ByteString> = (0..rng.usize(..4)).map(|_| NAMES[rng.usize(..4)].into()).collect();
     let at_ms = now_ms + rng.u64(..40);

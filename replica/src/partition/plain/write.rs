@@ -423,9 +423,12 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
     }
 
-    /// Returns whether the key is absent or a collection of this kind.
+    /// Returns whether the key is absent or a collection of this kind. Notes belong to a stream.
     #[inline]
     fn holds_cells_of(&mut self, kind: CellKind) -> bool {
+        if kind == CellKind::Note {
+            return self.open.kind() == Some(CellKind::Entry);
+        }
         self.assume_no_cells_if_absent();
         self.open
             .kind()
@@ -449,7 +452,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
                 let is_accepted = !matches!(single.payload, Payload::Labelled(..)) && accept(partition, single);
                 is_accepted.then_some((
                     Some(single.dot),
-                    partition.fingerprint_of(single),
+                    partition.fingerprint_in(kind, single),
                     size_of(path, record),
                     sort_key,
                 ))
@@ -483,6 +486,9 @@ impl<'w, 's> PlainWrite<'w, 's> {
             indexes.update(self.key, kind, name, old.sort_key, sort_key);
         }
         self.store_cell(cell, old, new);
+        if kind == CellKind::Note {
+            return;
+        }
         let count = (self.open.size().1 + u64::from(new.is_some())).saturating_sub(old.dot.is_some().into());
         self.open.head.present = (count > 0).then_some((kind, count));
     }

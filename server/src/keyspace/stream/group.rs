@@ -224,11 +224,11 @@ impl Notes {
             keys.refer_to_entries(key, &name.0)?;
         }
         if !self.puts.is_empty() {
-            keys.write(key, &Write::Put(CellKind::Note, self.puts))?;
+            keys.apply(key, &Write::Put(CellKind::Note, self.puts))?;
         }
         match self.removed.is_empty() {
             true => Ok(0),
-            false => Ok(keys.write(key, &Write::Remove(CellKind::Note, self.removed))?.changed),
+            false => Ok(keys.apply(key, &Write::Remove(CellKind::Note, self.removed))?.changed),
         }
     }
 }

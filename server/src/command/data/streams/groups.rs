@@ -16,7 +16,7 @@ use crate::command::data::streams::{
     streams_after,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
-use crate::command::requests::{request_with, with_term};
+use crate::command::requests::{self, request_with, with_term};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -375,6 +375,9 @@ fn xreadgroup(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step
         return refused.into();
     }
     let block_ms = options.block_ms;
+    if block_ms.is_none() && options.streams.len() == 1 {
+        return requests::call(arguments, session, node);
+    }
     let reader = Reader { options, scope: session.scope(), last_write: session.last_write.clone(), is_blocked: false };
     if reader.options.streams.len() == 1 {
         return begin(reader, block_ms, session, node);
