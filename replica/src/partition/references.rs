@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crdt::rules::{Label, number};
-use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::error::StoreError;
@@ -13,17 +12,9 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::ByteString;
 use crate::partition::Partition;
 use crate::partition::removed::Identity;
-use crate::partition::retraction::{Retraction, prefix_of};
+use crate::partition::retraction::{Reference, Retraction, prefix_of};
 use crate::partition::walk::Start;
 use crate::store::Txn;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Reference {
-    /// The fingerprints of the values to which the node has given a TTL.
-    Values(Vec<u64>),
-    /// The name of the stream's last entry that both sides had. Whatever the majority has added since comes after it.
-    EntriesUpTo(ByteString),
-}
 
 impl Retraction {
     /// Iterates over the notes of a stream that the node has written, each with a name up to which it knew all entries.

@@ -19,7 +19,6 @@ use crate::operation::{ByteString, CELL_BYTES, Failure, Write};
 use crate::partition::Partition;
 use crate::partition::open::OpenKey;
 use crate::partition::pending::{PendingWrite, WriteEnv};
-use crate::partition::references::Reference;
 use crate::partition::removed::Identity;
 use crate::partition::walk::Start;
 use crate::record;
@@ -37,6 +36,15 @@ pub struct Retraction {
     pub node: NodeId,
     pub(super) removed: Vec<(CellId, Identity)>,
     pub(super) references: Vec<(CellId, Reference)>,
+}
+
+/// See [`references`](super::references).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Reference {
+    /// The fingerprints of the values to which the node has given a TTL.
+    Values(Vec<u64>),
+    /// The name of the stream's last entry that both sides had. Whatever the majority has added since comes after it.
+    EntriesUpTo(ByteString),
 }
 
 pub(super) fn prefix_of(key: &[u8]) -> [u8; 16] {

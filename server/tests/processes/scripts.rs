@@ -197,7 +197,9 @@ fn no_script_affects_the_next() {
     let library =
         "#!lua name=counting\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]), "counting");
-    assert_eq!(client.run_pipeline(&["FCALL count 0", "FCALL count 0"]), ["1", "1"]);
+    // A library keeps its own variables, as in Redis.
+    assert_eq!(client.run_pipeline(&["FCALL count 0", "FCALL count 0"]), ["1", "2"]);
+    assert_eq!(eval(&mut client, probe), clean);
 }
 
 #[test]

@@ -206,6 +206,7 @@ fn removals_of_a_node_that_misses_two_moves_follow_after_its_restart() {
     cluster.stop(0);
     b.run_all(&each("INCRBY k:n:# 10"));
     assert_eq!(b.run_all("DOT.SLOTS GATHER PREFIX k:; DOT.SLOTS GATHER ALL"), "OK; OK");
+    b.run("DOT.FAULT HEAL");
     cluster.resume(0);
     b.until(&format!("EXISTS {}", deleted.join(" ")), |count| count == "0");
     for n in 0..12 {

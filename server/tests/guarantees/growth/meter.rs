@@ -23,6 +23,8 @@ const COSTS: [(&str, u64); 5] = [
     ("bytes allocated", 100_000),
 ];
 
+const ALLOCATED_PER_LOADED_BYTE: u64 = 16;
+
 thread_local! {
     static COUNTS: [Cell<u64>; 5] = const { [const { Cell::new(0) }; 5] };
 }
@@ -50,7 +52,10 @@ impl Costs {
 
     /// Describes the first cost that is more than a multiple of the other's.
     pub fn excess_over(self, other: Self, factor: u64) -> Option<String> {
-        let at = (0..COSTS.len()).find(|at| self.0[*at] > factor * other.0[*at] + COSTS[*at].1)?;
+        let mut allowed = COSTS.map(|(_, amount)| amount);
+        // A scan loads a whole page into the table, which a small key does not fill. The bytes read bound that.
+        allowed[Cost::Allocated as usize] += ALLOCATED_PER_LOADED_BYTE * self.0[Cost::Read as usize];
+        let at = (0..COSTS.len()).find(|at| self.0[*at] > factor * other.0[*at] + allowed[*at])?;
         Some(format!("{} {}, from {}", self.0[at], COSTS[at].0, other.0[at]))
     }
 }

@@ -106,12 +106,12 @@ fn command_on_several_slots_keeps_its_place_in_a_transaction_and_in_a_pipeline()
     let families = [
         (
             "SET a ab; SET b bc".to_owned(),
-            "MGET a b; EXISTS a b; TOUCH a b; LCS a b; BITOP AND d a b; COPY a d; RENAME a d; RENAMENX a d; MSETNX a 1 d 2",
+            "MGET a b; EXISTS a b; TOUCH a b; LCS a b; BITOP AND d a b; COPY a d; RENAME a d; RENAMENX a d; MSET a 1 d 2",
         ),
         ("PFADD a 1 2; PFADD b 2 3".to_owned(), "PFCOUNT a b; PFMERGE d a b"),
         (
             format!("SADD a 1 99; SADD b{many}"),
-            "SINTER a b; SDIFF a b; SUNION a b; SINTERCARD 2 a b; SINTERSTORE d a b; SDIFFSTORE d a b; SUNIONSTORE d a b; SORT a STORE d",
+            "SINTERSTORE a a b; SDIFFSTORE b a b; SINTER a b; SDIFF a b; SUNION a b; SINTERCARD 2 a b; SINTERSTORE d a b; SDIFFSTORE d a b; SUNIONSTORE d a b; SORT a STORE d",
         ),
         (
             format!("ZADD a 1 1 2 99; ZADD b{many}"),
