@@ -115,7 +115,9 @@ def of_compose():
 
 def publish():
     lines = (f"{node.listed} {name}\n" for node in nodes if node.address for name in names_of(node))
-    (SCRATCH / "hosts").write_text("".join(lines))
+    # It is overwritten in place: a pod that starts meanwhile must not find it empty.
+    with (SCRATCH / "hosts").open("r+") as file:
+        file.write("".join(lines).ljust(1000, "\n"))
 
 
 def until(condition, what):
