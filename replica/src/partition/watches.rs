@@ -27,7 +27,7 @@ struct Watch {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watches {
     by_key_hash: BTreeMap<u64, Watch>,
-    /// The events of the current write that have changed nothing that a read shows.
+    /// The events of the current write that a watcher does not notice.
     repeats: usize,
 }
 
@@ -55,11 +55,13 @@ impl Watches {
         self.has(key).then(|| self.version(key, digest))
     }
 
-    pub(super) fn note_write(&mut self, id: &CellId, before: &Cell, content: &Content<Actor>) {
+    pub(super) fn note_write(&mut self, id: &CellId, before: &Cell, content: Option<&Content<Actor>>) {
         let is_repeat = match content {
             _ if self.by_key_hash.is_empty() => false,
-            Content::Member => reading::is_present(before),
-            Content::Value { bytes, .. } => {
+            // In Redis, a change of a consumer group is none of its stream.
+            _ if id.kind == CellKind::Note => true,
+            Some(Content::Member) => reading::is_present(before),
+            Some(Content::Value { bytes, .. }) => {
                 id.kind == CellKind::Score && reading::winner(before).as_deref() == Some(bytes)
             }
             _ => false,

@@ -522,9 +522,9 @@ impl Partition {
             let marks = content.as_ref().map_or(&[][..], Content::seen);
             self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, &seen, marks);
         }
+        self.caches.watches.note_write(&cell.id, &cell.state.live, content.as_ref());
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
         if let Some(entry) = &mut entry {
-            self.caches.watches.note_write(&cell.id, &cell.state.live, &entry.content);
             let is_register = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
             if let Some(term) = pending.env.term
                 && is_register
