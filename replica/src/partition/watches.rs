@@ -15,6 +15,8 @@ use crate::model::place::{CellId, CellKind};
 /// The most keys of one partition, and the rounds of a second for which each stays after its last watch.
 const MAX_KEYS: usize = 1_024;
 const LIFETIME_ROUNDS: u16 = 300;
+/// The name of the cell in which the server keeps a stream's last id and counters.
+const STREAM_STATE: &[u8] = &[0xff; 17];
 
 #[derive(Clone, Copy, Debug)]
 struct Watch {
@@ -58,8 +60,8 @@ impl Watches {
     pub(super) fn note_write(&mut self, id: &CellId, before: &Cell, content: Option<&Content<Actor>>) {
         let is_repeat = match content {
             _ if self.by_key_hash.is_empty() => false,
-            // In Redis, a change of a consumer group is none of its stream.
-            _ if id.kind == CellKind::Note => true,
+            // In Redis, a stream's watchers notice only changes of its entries.
+            _ if id.kind == CellKind::Note || (id.kind == CellKind::Entry && id.name == STREAM_STATE) => true,
             Some(Content::Member) => reading::is_present(before),
             Some(Content::Value { bytes, .. }) => {
                 id.kind == CellKind::Score && reading::winner(before).as_deref() == Some(bytes)
