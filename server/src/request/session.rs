@@ -76,8 +76,8 @@ pub struct Session {
     pub(crate) has_found_key_empty: bool,
     /// Whether it is that of a command inside a call.
     pub(crate) is_in_call: bool,
-    /// Whether the current command is in a transaction on several slots, where only its first round keeps its place.
-    pub(crate) is_in_batches: bool,
+    /// Whether the current command must read its keys at once. In a transaction on several slots, later commands overtake a second round.
+    pub(crate) reads_in_one_round: bool,
     /// Whether its subscriptions have changed, and the other nodes must know that before it does.
     pub(crate) has_new_subscriptions: bool,
     /// Its `DOT.SNAPSHOT`, which is set once that has opened.
@@ -289,7 +289,7 @@ impl Session {
             watches_in_term: false,
             has_found_key_empty: false,
             is_in_call: false,
-            is_in_batches: false,
+            reads_in_one_round: false,
             has_new_subscriptions: false,
             snapshot: None,
             stats_index: None,

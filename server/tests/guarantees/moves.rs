@@ -174,3 +174,29 @@ a: HPEXPIRETIME {t}h0 FIELDS 1 p => 1900000000001";
     let scenario = Scenario::parse(text);
     scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
 }
+
+#[test]
+fn every_kind_of_value_gets_the_ttl_of_a_node_that_misses_its_move() {
+    let of_key = ["PEXPIREAT {t}# @", "PERSIST {t}#", "PEXPIRETIME {t}#"];
+    let of_field = ["HPEXPIREAT {t}# @ FIELDS 1 p", "HPERSIST {t}# FIELDS 1 p", "HPEXPIRETIME {t}# FIELDS 1 p"];
+    for (key, write, [expire, persist, read]) in [
+        ("s0", "SET {t}# 1", of_key),
+        ("s0", "INCR {t}#", of_key),
+        ("s0", "INCRBYFLOAT {t}# 0.5", of_key),
+        ("h0", "HINCRBY {t}# p 1", of_key),
+        ("h0", "HSET {t}# p 1", of_field),
+        ("h0", "HINCRBY {t}# p 1", of_field),
+    ] {
+        let [short, long] = ["1900000000000", "1900000000009"].map(|ms| expire.replace('@', ms));
+        for (before, late, expected) in [
+            (read, &*long, "1900000000009"),
+            (&short, &long, "1900000000009"),
+            (&long, &short, "1900000000000"),
+            (&short, persist, "-1"),
+        ] {
+            let text = format!("== late 3\na: {write}\na: {before}\ncut c\nc: {late}\nmove 0\na: {read} => {expected}");
+            let scenario = Scenario::parse(&text.replace('#', key));
+            scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+        }
+    }
+}

@@ -46,7 +46,7 @@ pub(super) fn read(
     let operands = Operands { requests, is_in_call: session.is_in_call, then: Box::new(then) };
     // A single node lets a connection's later writes pass between the rounds of a read.
     let is_unordered = node.is_standalone() && !session.is_in_call && destination.is_none();
-    let may_be_passed = is_unordered || session.is_in_batches;
+    let may_be_passed = is_unordered || session.reads_in_one_round;
     // The dispatcher joins the requests of the first round.
     if op == SetOp::Union || keys.len() < 2 || !has_owners || may_be_passed {
         return ask_found(operands.reads(|_| Read::All), operands.then);

@@ -157,10 +157,10 @@ pub(crate) fn execute(
     };
     let sources: Vec<Source> = postcard::from_bytes(sources).map_err(|_| Failure::NotUnderstood)?;
     // A sender that has read its sources whole may be unable to take another round.
-    let is_in_batches = sources.iter().all(|source| source.wanted.1 != Read::Summary);
+    let reads_in_one_round = sources.iter().all(|source| source.wanted.1 != Read::Summary);
     let sources: HashMap<Vec<u8>, Found> =
         sources.into_iter().map(|it| (encode(&it.wanted), Found { said: it.said, ..it.found })).collect();
-    let mut step = run(arguments, &mut Session { is_in_batches, ..session_of_call(arguments, keys) }, node);
+    let mut step = run(arguments, &mut Session { reads_in_one_round, ..session_of_call(arguments, keys) }, node);
     loop {
         let (requests, finish) = match step.expanded() {
             Step::Reply(reply) => return Ok(reply),

@@ -136,9 +136,9 @@ pub(crate) fn exec(commands: &[Vec<ByteString>], session: &mut Session, node: &A
             // Commands do not block inside a transaction.
             let id = std::mem::take(&mut session.id);
             let selected = std::mem::replace(&mut session.database, database);
-            session.is_in_batches = true;
+            session.reads_in_one_round = true;
             let added = plan.add_spanning(position, (command, &arguments), &partitions, session, node);
-            session.is_in_batches = false;
+            session.reads_in_one_round = false;
             session.id = id;
             session.database = selected;
             added?;

@@ -53,8 +53,9 @@ impl Costs {
     /// Describes the first cost that is more than a multiple of the other's.
     pub fn excess_over(self, other: Self, factor: u64) -> Option<String> {
         let mut allowed = COSTS.map(|(_, amount)| amount);
-        // A scan loads a whole page into the table, which a small key does not fill. The bytes read bound that.
-        allowed[Cost::Allocated as usize] += ALLOCATED_PER_LOADED_BYTE * self.0[Cost::Read as usize];
+        // A scan loads a whole page into the table, which a small key does not fill.
+        allowed[Cost::Allocated as usize] +=
+            ALLOCATED_PER_LOADED_BYTE * self.0[Cost::Read as usize].min(allowed[Cost::Read as usize]);
         let at = (0..COSTS.len()).find(|at| self.0[*at] > factor * other.0[*at] + allowed[*at])?;
         Some(format!("{} {}, from {}", self.0[at], COSTS[at].0, other.0[at]))
     }
