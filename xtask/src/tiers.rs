@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::shell::{Outcome, command, in_root, run};
+use crate::shell::{Outcome, command, in_root, run, run_tests};
 use crate::{USAGE, js, package, releases, tools};
 
 /// The packages and features of the quick tier, so that nothing is built twice.
@@ -77,7 +77,7 @@ fn run_without_exhaustive(commands: impl IntoIterator<Item = Command>) -> Vec<St
         for name in [EXHAUSTIVE, FINDINGS, KILLED_MIGRATIONS].into_iter().chain(OLDER_RELEASES) {
             tests.args(["--skip", name]);
         }
-        if let Err(why) = run(&mut tests) {
+        if let Err(why) = run_tests(&mut tests) {
             failures.push(why.to_string());
         }
     }
