@@ -342,6 +342,8 @@ fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
     assert_eq!(a.run_pipeline(&["LPOP q", "DEL n", "DEL kept"]), ["x", "1", "1"]);
     assert_eq!(b.run_pipeline(&["RPOP q", "EXPIRE n 1000", "EXPIRE kept 1000"]), ["y", "1", "1"]);
     b.run("DOT.FAULT HEAL");
+    // A push or an increment reads nothing first, so it is later only once its coordinator has both sides.
+    crate::support::until_synced(&three.nodes.each_ref());
     for (key, write) in [("q", "RPUSH q job"), ("n", "INCR n"), ("kept", "SET kept w KEEPTTL")] {
         b.until(&format!("DOT.WITH R 3 EXISTS {key}"), |there| there == "0");
         b.run(&format!("DOT.WITH R 3 {write}"));
