@@ -120,6 +120,16 @@ impl PendingWrite {
         }
     }
 
+    /// Adds an event, which is built only if anyone reads it.
+    #[inline]
+    pub(super) fn push_lazily(&mut self, change: impl FnOnce() -> Change) {
+        match (self.is_direct, &self.delta) {
+            (true, None) => self.unlisted_events += 1,
+            (true, Some(_)) => self.push_unlisted(&[change()]),
+            (false, _) => self.push_change(change()),
+        }
+    }
+
     /// Adds events to a direct write.
     pub(super) fn push_unlisted(&mut self, changes: &[Change]) {
         self.unlisted_events += changes.len();

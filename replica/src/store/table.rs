@@ -6,6 +6,7 @@
 
 mod edit;
 mod evict;
+mod held;
 mod removals;
 
 use std::collections::BTreeSet;
@@ -109,6 +110,7 @@ pub(crate) struct Table {
     /// Records that the transaction keeps rewriting. They are logged once, when it ends.
     deferred_paths: BTreeSet<Vec<u8>>,
     undo: Undo,
+    pub(super) held: held::HeldRecord,
     /// See [`Core::log_splices`](crate::Core::log_splices).
     pub(crate) logs_splices: bool,
     /// The number of records that transactions have read or edited.
@@ -145,6 +147,7 @@ impl Table {
             events: (Vec::new(), 0),
             deferred_paths: BTreeSet::new(),
             undo: Undo::default(),
+            held: held::HeldRecord::default(),
             logs_splices: false,
             visited_records: 0.into(),
         }

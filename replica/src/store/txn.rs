@@ -71,7 +71,9 @@ impl<'s> Txn<'s> {
 
     /// Returns a snapshot of the records of a partition that are in memory.
     pub(crate) fn fork(&self, partition: PartitionId) -> Table {
-        self.table_of_partition(partition).borrow().fork(&[partition])
+        let table = &mut *self.table_of_partition(partition).borrow_mut();
+        table.store_held();
+        table.fork(&[partition])
     }
 
     /// Limits the records that it may read or edit from now on, or lifts the limit.
@@ -126,7 +128,10 @@ impl<'s> Txn<'s> {
         self.check_budget(1)?;
         let table = self.table_of(path).borrow();
         let stored;
-        let (lookup, hint) = table.records(path).tree.find(path);
+        let (lookup, hint) = match table.held.get(path) {
+            Some((record, hint)) => (Lookup::Record(record), hint),
+            None => table.records(path).tree.find(path),
+        };
         let record = match lookup {
             Lookup::Record(record) => Some(record),
             Lookup::Absent => None,
@@ -162,12 +167,24 @@ impl<'s> Txn<'s> {
 
     fn edit(&mut self, place: (&[u8], Hint), value: Option<&[u8]>, logging: Logging) {
         self.spend();
-        self.put_bytes += self.table_of(place.0).borrow_mut().edit(place, value, logging);
+        let table = &mut *self.table_of(place.0).borrow_mut();
+        if place.0[0] == b'K' {
+            table.store_held();
+        }
+        self.put_bytes += table.edit(place, value, logging);
+    }
+
+    /// Puts the small record of a key that the transaction may well change again.
+    #[inline]
+    pub(crate) fn put_key_record(&mut self, path: &[u8], value: &[u8], hint: Hint) {
+        self.spend();
+        self.put_bytes += self.table_of(path).borrow_mut().hold(path, value, hint);
     }
 
     /// Returns the path and the value of a large record in one buffer, if the table has it.
     pub(crate) fn shared(&self, path: &[u8]) -> Option<Arc<Vec<u8>>> {
-        self.table_of(path).borrow().records(path).tree.shared(path)
+        let table = self.table_of(path).borrow();
+        table.records(path).tree.shared(path).filter(|_| table.held.get(path).is_none())
     }
 
     /// Changes parts of a [shared](Txn::shared) record. It is copied unless that buffer has been dropped.
@@ -242,6 +259,9 @@ impl<'s> Txn<'s> {
 
     fn scanner<'p>(&'p self, prefix: &'p [u8], direction: Direction) -> scan::Scanner<'p> {
         debug_assert!(prefix.len() >= SHARED_BYTES, "a scan is within one table of one partition");
+        if prefix[0] == b'K' {
+            self.table_of(prefix).borrow_mut().store_held();
+        }
         scan::Scanner { store: self.store, table: self.table_of(prefix), prefix, direction }
     }
 

@@ -35,13 +35,16 @@ impl Keys<'_, '_> {
     ///
     /// # Errors
     /// As [`Keys::write`].
-    pub fn patch(&mut self, key: &[u8], patch: Patch) -> Result<(), Failure> {
+    pub fn patch(&mut self, key: &[u8], mut patch: Patch) -> Result<(), Failure> {
         let limit_bytes = self.partitions.current().limits.cell_bytes;
         if patch.end() as u64 > limit_bytes {
             return Err(Failure::TooLarge { limit_bytes });
         }
         // A packed delta goes only to owners, which can pull a value that they lack.
         let may_send = self.is_alone() || self.pending_write.delta.as_ref().is_some_and(|delta| delta.takes_patches);
+        if may_send && self.write_plain(key, |plain| Ok(plain.patch(&mut patch)))?.is_some() {
+            return Ok(());
+        }
         self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
             partition.patch(txn, open, patch, may_send, own)
         })

@@ -30,6 +30,7 @@ enum Op {
     Write(Write),
     Set(Vec<u8>, Option<u64>),
     Push,
+    Patch(usize),
     ExpireField(&'static [u8], u64),
 }
 
@@ -46,6 +47,7 @@ fn random_op(rng: &mut fastrand::Rng, usual: CellKind, now_ms: u64) -> Op {
         (2..=4, CellKind::Value) => return Op::Set(value.to_vec(), rng.bool().then_some(at_ms)),
         (5, CellKind::Value) => Write::Set(value.to_vec()),
         (6..=8, CellKind::Value) => Write::Increment(CellId::value(), by),
+        (9 | 10, CellKind::Value) => return Op::Patch(rng.usize(900..2_000)),
         (_, CellKind::Value) => Write::RemoveKey,
         (2..=4, _) => Write::Remove(kind, names),
         (5 | 6, CellKind::Field) => Write::Increment(CellId::field(NAMES[rng.usize(..4)]), by),
@@ -64,6 +66,7 @@ fn execute(keys: &mut Keys<'_, '_>, key: &[u8], op: &Op) -> Result<String, Failu
         Op::Apply(write) => keys.apply(key, write),
         Op::Set(value, at_ms) => keys.set(key, value, *at_ms).map(done),
         Op::Push => keys.put_new(key, CellKind::Item, keys.next_dot().counter.to_be_bytes().into(), b"new").map(done),
+        Op::Patch(offset) => keys.patch(key, crate::Patch::at(*offset, b"patched")).map(done),
         Op::ExpireField(field, at_ms) => keys.expire_field(key, field, Some(*at_ms)).map(done),
     };
     applied.map(|applied| format!("{applied:?}"))

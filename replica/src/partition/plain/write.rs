@@ -1,6 +1,7 @@
 //! Writes to plain keys.
 
 mod feed;
+mod patch;
 mod remote;
 
 use std::borrow::Cow;
@@ -14,9 +15,11 @@ use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef, dot_digest};
 use crate::operation::{Write, Written};
 use crate::pack::delta::PlainChange;
+use crate::pack::key::only_value;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
+use crate::partition::large_value::LargeValue;
 use crate::partition::open::{Growth, size_of};
 use crate::partition::pending::PendingWrite;
 use crate::partition::plain::{PlainKey, Stored, Ttl, count_of};
@@ -217,7 +220,13 @@ impl<'w, 's> PlainWrite<'w, 's> {
     }
 
     /// Stores the key's record with this value, which replaces that of the dot `old_value`.
+    #[inline]
     fn save(&mut self, old_value: Option<Dot>, value: Option<&Single<'_>>) {
+        self.save_around(None, old_value, value);
+    }
+
+    /// As [`PlainWrite::save`]. With a large value, `value` is its stub.
+    fn save_around(&mut self, large: Option<LargeValue>, old_value: Option<Dot>, value: Option<&Single<'_>>) {
         let Self { partition, txn, open, key, before: (was_present, old_digest, old_cell_count), .. } = self;
         open.buffer.truncate(open.path_len);
         open.buffer[0] = b'K';
@@ -229,7 +238,11 @@ impl<'w, 's> PlainWrite<'w, 's> {
         open.value = value.map(|single| (single.dot, tally(single)));
         open.fingerprint = value.map_or(0, |single| partition.fingerprint_of(single));
         let (path, record) = open.buffer.split_at(open.path_len);
-        let bytes = if is_kept { size_of(path, record) } else { 0 };
+        let spliced = large.map(|large| {
+            large.into_splices(record, &only_value(record, &partition.actors).expect("the record has the stub"))
+        });
+        let record_len = spliced.as_ref().map_or(record.len(), |(_, len)| *len);
+        let bytes = if is_kept { (path.len() + record_len) as i64 } else { 0 };
         let with_value = |digest: u64, dot: Option<&Dot>| digest ^ dot_digest((CellKind::Value, b""), [dot, None]);
         partition.count_change(
             txn,
@@ -248,7 +261,13 @@ impl<'w, 's> PlainWrite<'w, 's> {
                 },
             },
         );
-        txn.edit_at(path, is_kept.then_some(record), open.record.hint);
+        if let Some((splices, _)) = spliced {
+            txn.splice(path, &splices);
+        } else if is_kept && !matches!(open.value, Some((_, None))) {
+            txn.put_key_record(path, record, open.record.hint);
+        } else {
+            txn.edit_at(path, is_kept.then_some(record), open.record.hint);
+        }
         open.record.bytes = bytes;
         self.before = (open.kind().is_some(), open.head.digest, open.head.cell_count);
         self.grown_bytes = 0;
@@ -269,11 +288,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let (key, dot) = (self.key, self.partition.mint());
         let change =
             || Change { place: Place::Key(key.to_vec()), dot, entry: None, seen: self.partition.clock().clone() };
-        match (self.pending.is_direct, &self.pending.delta) {
-            (true, None) => self.pending.unlisted_events += 1,
-            (true, Some(_)) => self.pending.push_unlisted(&[change()]),
-            (false, _) => self.pending.push_change(change()),
-        }
+        self.pending.push_lazily(change);
         self.add_event(dot, PlaceRef::Key(key));
     }
 

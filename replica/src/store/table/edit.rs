@@ -212,6 +212,7 @@ impl Table {
 
     /// Removes all records of a table, or all cells of a key.
     pub(in crate::store) fn remove_prefix(&mut self, prefix: &[u8]) {
+        self.store_held();
         let records = locate(&mut self.partitions, prefix).1;
         self.undo.push(prefix, (Replaced::Tree(records.tree.clone()), &[]), 0);
         if !self.is_store_empty {
@@ -272,6 +273,7 @@ impl Table {
     /// Logs the deferred records and the events.
     #[inline]
     fn log_pending(&mut self) {
+        self.store_held();
         while let Some(path) = self.deferred_paths.pop_first() {
             let tree = self.records(&path).tree.clone();
             self.log(&path, if let Lookup::Record(value) = tree.get(&path) { Some(value) } else { None });
@@ -292,7 +294,7 @@ impl Table {
 
     /// Returns whether the transaction has edited anything.
     pub(in crate::store) fn is_edited(&self) -> bool {
-        !self.undo.steps.is_empty()
+        !self.undo.steps.is_empty() || !self.held.path.is_empty()
     }
 
     /// Ends the transaction. Returns whether it has logged anything.
@@ -312,6 +314,7 @@ impl Table {
         self.wal.truncate(wal_bytes);
         self.events.0.clear();
         self.deferred_paths.clear();
+        self.held.path.clear();
         let Undo { steps: mut kept, mut bytes } = std::mem::take(&mut self.undo);
         for step in kept.drain(steps..).rev() {
             let (path, value) = bytes[step.start..].split_at(step.path_len);

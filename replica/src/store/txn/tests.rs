@@ -12,19 +12,20 @@ use crate::store::{MemoryStore, Store, Table, Txn, Visit};
 use crate::wal::{Change, Changes};
 
 const TABLE: &[u8] = b"C\0\0";
+const KEYS: &[u8] = b"K\0\0";
 
 fn partition() -> PartitionId {
     PartitionId::new(0).unwrap()
 }
 
 /// The prefix of one of a few keys.
-fn prefix(rng: &mut Rng) -> Vec<u8> {
-    [TABLE, &[[0, 1, 2, u8::MAX][rng.usize(..4)]]].concat()
+fn prefix(table_name: &[u8], rng: &mut Rng) -> Vec<u8> {
+    [table_name, &[[0, 1, 2, u8::MAX][rng.usize(..4)]]].concat()
 }
 
-fn path(rng: &mut Rng) -> Vec<u8> {
+fn path(table_name: &[u8], rng: &mut Rng) -> Vec<u8> {
     let name: Vec<u8> = (0..rng.usize(..4)).map(|_| [0, 1, 7, u8::MAX][rng.usize(..4)]).collect();
-    [prefix(rng), vec![9; rng.usize(..2) * 5], name].concat()
+    [prefix(table_name, rng), vec![9; rng.usize(..2) * 5], name].concat()
 }
 
 fn scanned(limit: usize, scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -36,9 +37,9 @@ fn scanned(limit: usize, scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreEr
     scan(visit).map(|()| records).unwrap()
 }
 
-fn read(txn: &Txn<'_>, model: &MemoryStore, rng: &mut Rng) {
-    let at = path(rng);
-    let prefix = if rng.u8(..4) == 0 { TABLE } else { &at[..4] };
+fn read(name: &[u8], txn: &Txn<'_>, model: &MemoryStore, rng: &mut Rng) {
+    let at = path(name, rng);
+    let prefix = if rng.u8(..4) == 0 { name } else { &at[..4] };
     let limit = [1, 3, usize::MAX][rng.usize(..3)];
     let from = if rng.bool() { prefix } else { &at };
     let before = rng.bool().then_some(&at[..]);
@@ -58,17 +59,17 @@ fn read(txn: &Txn<'_>, model: &MemoryStore, rng: &mut Rng) {
 }
 
 /// Runs a transaction of random reads, edits and savepoints. Returns whether it is committed.
-fn transact(table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore, rng: &mut Rng) -> bool {
+fn transact(name: &[u8], table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore, rng: &mut Rng) -> bool {
     let mut txn = Txn::new(store, table);
     let before = model.clone();
     let mut savepoint = None;
     // Some transactions grow the table, and others shrink it.
     let removal_percent = [10, 50, 90][rng.usize(..3)];
     for _ in 0..rng.usize(..40) {
-        let at = path(rng);
+        let at = path(name, rng);
         match rng.u8(..100) {
             0 => {
-                let prefix = if rng.u8(..8) == 0 { TABLE } else { &at[..4] };
+                let prefix = if rng.u8(..8) == 0 { name } else { &at[..4] };
                 txn.remove_prefix(prefix);
                 model.change(Change::remove_prefix(prefix));
             }
@@ -77,7 +78,7 @@ fn transact(table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore
                 txn.roll_back(&savepoint);
                 *model = saved;
             }),
-            5..40 => read(&txn, model, rng),
+            5..40 => read(name, &txn, model, rng),
             _ if rng.u8(..100) < removal_percent => {
                 txn.remove(&at);
                 model.change(Change::edit(&at, None));
@@ -85,7 +86,12 @@ fn transact(table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore
             _ => {
                 let value =
                     vec![rng.u8(..); [0, 3, 3, 20, 100][rng.usize(..5)] * if rng.u8(..100) == 0 { 700 } else { 1 }];
-                txn.put(&at, &value);
+                if name == KEYS && value.len() < 50 {
+                    txn.put_key_record(&at, &value, txn.find(&at, |_| ()).unwrap().1);
+                    assert!(txn.is_edited() && txn.shared(&at).is_none());
+                } else {
+                    txn.put(&at, &value);
+                }
                 model.change(Change::edit(&at, Some(&value)));
             }
         }
@@ -101,7 +107,8 @@ fn transact(table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore
 
 #[test]
 fn table_above_checkpoints_and_its_log_both_match_a_map() {
-    for seed in seeds::range(120) {
+    for seed in seeds::range(180) {
+        let name = if seed % 3 == 1 { KEYS } else { TABLE };
         let rng = &mut Rng::with_seed(seed);
         let [mut store, mut logged, mut model] = [(); 3].map(|()| MemoryStore::new());
         let mut table = RefCell::new(Table::new([partition()]));
@@ -112,12 +119,12 @@ fn table_above_checkpoints_and_its_log_both_match_a_map() {
         let mut checkpoint: Option<Vec<u8>> = None;
         for _ in 0..60 {
             if rng.u8(..6) > 0 {
-                transact(&table, &store, &mut model, rng);
+                transact(name, &table, &store, &mut model, rng);
             } else {
                 let fork = RefCell::new(table.get_mut().fork(&[partition()]));
                 let before = model.clone();
-                let is_committed = transact(&fork, &store, &mut model, rng);
-                read(&Txn::new(&store, &table), &before, rng);
+                let is_committed = transact(name, &fork, &store, &mut model, rng);
+                read(name, &Txn::new(&store, &table), &before, rng);
                 is_committed.then(|| table.get_mut().adopt(fork.into_inner()));
             }
             let table = table.get_mut();
@@ -135,7 +142,7 @@ fn table_above_checkpoints_and_its_log_both_match_a_map() {
                 None => {}
             }
             table.evict();
-            table.records(TABLE).tree.check();
+            table.records(name).tree.check();
         }
     }
 }
@@ -219,4 +226,15 @@ fn value_that_a_transaction_keeps_rewriting_is_logged_and_held_about_twice() {
 #[test]
 fn decoded_cell_without_its_name_and_value_is_larger_than_a_whole_key_in_redis() {
     assert!(size_of::<CellState>() > 90);
+}
+
+#[test]
+fn key_record_that_is_put_again_and_again_is_logged_once_and_is_in_a_snapshot() {
+    let (store, table) = with_stored_cells(0);
+    let mut txn = Txn::new(&store, &table);
+    (0..9).for_each(|number| txn.put_key_record(b"K\0\0k", &[number], Default::default()));
+    let snapshot = RefCell::new(txn.fork(partition()));
+    assert_eq!(Txn::new(&store, &snapshot).get(b"K\0\0k"), Ok(Some(vec![8])));
+    txn.commit();
+    assert_eq!(Changes::new(&table.borrow().wal).iter().count(), 1);
 }

@@ -96,8 +96,8 @@ pub(super) fn write_all_but_last<'c>(changes: Sorted<'c>, engine: &dyn Engine) -
     let mut chunk = Vec::new();
     let mut bytes = 0;
     for (key, value) in changes.edits {
-        // A job that was pushed and popped since the last checkpoint needs no tombstone.
-        if value.is_none() && engine.get(key) == Ok(None) {
+        // A job that was pushed and popped since the last checkpoint needs no tombstone. A core knows that of its log of dots.
+        if value.is_none() && !key.starts_with(b"L") && engine.get(key) == Ok(None) {
             continue;
         }
         if bytes >= CHUNK_BYTES {
