@@ -15,6 +15,8 @@ pub struct Scripts(Mutex<Cache>);
 #[derive(Debug, Default)]
 struct Cache {
     scripts: foldhash::HashMap<String, CachedScript>,
+    /// The SHA-1 of each of their texts, which takes longer to compute than a short script takes to run.
+    names: foldhash::HashMap<Arc<[u8]>, String>,
     bytes: usize,
     /// Counts uses, to order them.
     clock: u64,
@@ -36,6 +38,7 @@ impl Cache {
             && let Some((_, script)) = all.pop()
         {
             self.bytes -= script.text.len();
+            self.names.remove(&script.text);
         }
         self.scripts.extend(all);
     }
@@ -57,7 +60,7 @@ impl Scripts {
 
     /// Caches a script and returns its SHA-1.
     pub fn keep(&self, text: &[u8]) -> String {
-        let name = sha1_hex(text);
+        let name = self.with(|cache| cache.names.get(text).cloned()).unwrap_or_else(|| sha1_hex(text));
         self.with(|cache| {
             if let Some(script) = cache.scripts.get_mut(&name) {
                 script.eviction_rank.1 = cache.clock;
@@ -67,7 +70,9 @@ impl Scripts {
                 cache.evict();
             }
             cache.bytes += text.len();
-            cache.scripts.insert(name.clone(), CachedScript { text: text.into(), eviction_rank: (false, cache.clock) });
+            let text = Arc::<[u8]>::from(text);
+            cache.names.insert(Arc::clone(&text), name.clone());
+            cache.scripts.insert(name.clone(), CachedScript { text, eviction_rank: (false, cache.clock) });
         });
         name
     }

@@ -124,8 +124,8 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
                 limits::check(lua).and(lua.create_string(&*text)).map(|it| (Value::String(it), Some(true)))
             }
             Reply::Integer(number) => Ok((Value::Number(number as f64), None)),
-            Reply::Bulk(bytes) if bytes.len() <= limits::SMALL_BYTES => {
-                limits::allocating(lua, bytes.len(), || Ok((Value::String(lua.create_string(bytes)?), None)))
+            reply if reply.size_bytes() <= limits::SMALL_BYTES => {
+                limits::allocating(lua, limits::SMALL_BYTES * limits::VALUE_BYTES, || Ok((to_lua(lua, &reply)?, None)))
             }
             // A large reply may have taken long, and changes how often the clock must be checked.
             reply => to_lua(lua, &reply).and_then(|value| limits::check(lua).map(|()| (value, None))),

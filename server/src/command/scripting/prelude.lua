@@ -42,6 +42,7 @@ function xpcall(what, handle)
     return handled(protected(as_raised, what))
 end
 function unpack(list, from, to)
+    if from == nil and to == nil and type_(list) == 'table' and #list < most then return unpack_(list) end
     from, to = flatten(list, from, to)
     return unpack_(list, from, to)
 end

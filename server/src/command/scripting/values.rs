@@ -57,7 +57,7 @@ fn to_lua_of(protocol: Protocol, lua: &Lua, reply: &Reply) -> mlua::Result<Value
         lua.create_table_from([(name, lua.create_string(text)?)]).map(Value::Table)
     };
     let list = |items: &mut dyn Iterator<Item = &Reply>| -> mlua::Result<Value> {
-        let table = lua.create_table()?;
+        let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
         for (index, item) in items.enumerate() {
             table.raw_set(index + 1, to_lua_of(protocol, lua, item)?)?;
         }
