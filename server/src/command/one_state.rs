@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use replica::{
-    Answer, ByteString, Capabilities, Exposure, Failure, Found, Keys, Observed, Operation, Part, PartitionId, Quorum,
-    QuorumKind, Read, Request, Write, Written,
+    Answer, ByteString, Capabilities, Exposure, Failure, Found, Keys, Observed, Operation, PARTITIONS, Part,
+    PartitionId, Quorum, QuorumKind, Read, Request, Write, Written,
 };
 
 use crate::command::requests::no_owner;
@@ -48,6 +48,13 @@ pub(super) fn join_at_coordinators(reads: Vec<Request>, node: &Node) -> (Vec<Req
 }
 
 fn join_with(requests: Vec<Request>, at_coordinators: bool, node: &Node) -> (Vec<Request>, Joined) {
+    let mut is_used = [false; PARTITIONS as usize];
+    let is_repeated =
+        |request: &Request| std::mem::replace(&mut is_used[usize::from(request.partition.number())], true);
+    if !at_coordinators && !requests.iter().any(is_repeated) {
+        let joined = Joined((0..requests.len()).map(Sent::Alone).collect());
+        return (requests, joined);
+    }
     let mut groups: Vec<(Vec<usize>, Vec<Request>)> = Vec::new();
     let mut group_of = foldhash::HashMap::default();
     for (index, request) in requests.into_iter().enumerate() {

@@ -17,7 +17,7 @@ use crate::request::flow::Step;
 use crate::request::session::Session;
 
 /// Looking a member up costs as much as reading this many in a row.
-const LOOKUP_COST: u64 = 4;
+pub(super) const LOOKUP_COST: u64 = 4;
 /// The lookups are repeated while the pivot gains members. After this many rounds, all operands are read whole.
 const MAX_LOOKUP_ROUNDS: usize = 3;
 

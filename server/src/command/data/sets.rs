@@ -1,5 +1,7 @@
 //! Set commands. Each member is a cell, and an add wins over a concurrent removal.
 
+mod in_call;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -16,8 +18,8 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED, Command, KeyList, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_connection,
-    on_coordinator, on_keys, read_on_coordinator, storing,
+    ALL_KEYS, COUNTED, Command, KeyList, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_coordinator,
+    on_keys, read_on_coordinator, storing,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
@@ -62,10 +64,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
     on_keys("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),
-    on_connection("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter),
-    on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
-    on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
-    on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
+    on_keys("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter),
+    on_keys("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
+    on_keys("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
+    on_keys("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
     storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets.", sinterstore),
     storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets.", sunionstore),
     storing("SDIFFSTORE", -3, ALL_KEYS, GROUP, "Stores the members that only the first set has.", sdiffstore),
@@ -317,26 +319,38 @@ fn combine(
     })
 }
 
-fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
+/// Replies to a command that combines sets and stores nothing.
+fn read_combined(
+    sources: &[&[u8]],
+    op: SetOp,
+    via: Via<'_>,
+    node: &Arc<Node>,
+    reply: impl Fn(Vec<&[u8]>) -> Reply + 'static,
+) -> Step {
+    match via {
+        Via::Session(session) => combine(sources, op, None, session, node, move |members, _| reply(members).into()),
+        Via::Call(call) => call.run(node, &|keys| in_call::combine(keys, sources, op, &reply)),
+    }
+}
+
+fn reply_with(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, op: SetOp) -> Step {
     let sources: Vec<&[u8]> = arguments.skip(1).collect();
-    combine(&sources, op, None, session, node, |members, _| {
-        Reply::Set(members.into_iter().map(Reply::copied).collect()).into()
-    })
+    read_combined(&sources, op, via, node, |members| Reply::Set(members.into_iter().map(Reply::copied).collect()))
 }
 
-fn sinter(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    reply_with(arguments, session, node, SetOp::Intersection)
+fn sinter(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    reply_with(arguments, via, node, SetOp::Intersection)
 }
 
-fn sunion(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    reply_with(arguments, session, node, SetOp::Union)
+fn sunion(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    reply_with(arguments, via, node, SetOp::Union)
 }
 
-fn sdiff(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    reply_with(arguments, session, node, SetOp::Difference)
+fn sdiff(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    reply_with(arguments, via, node, SetOp::Difference)
 }
 
-fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn sintercard(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match parse_integer(arguments.get(1)) {
         Some(count) if count > 0 && count as usize > arguments.len() - 2 => {
             return Reply::error("ERR Number of keys can't be greater than number of args").into();
@@ -348,7 +362,7 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         Ok(parsed) => parsed,
         Err(refused) => return refused.into(),
     };
-    combine(&sources, SetOp::Intersection, None, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
+    read_combined(&sources, SetOp::Intersection, via, node, move |all| Reply::count(all.len().min(limit)))
 }
 
 /// Parses `numkeys key .. [LIMIT n]` into the keys and the maximum to count.
