@@ -106,7 +106,7 @@ impl Capabilities {
     pub const LIVE_MOVES: Self = Self(137_438_953_472);
     /// Freezes partitions for a save.
     pub const SNAPSHOTS: Self = Self(274_877_906_944);
-    /// Applies [patches](crate::Patch) of strings, and its application searches by place in a rank index.
+    /// Applies [patches](crate::Patch) of strings and takes [digests](crate::Core::send_digests). Its application searches by place in a rank index.
     pub const PATCHES: Self = Self(549_755_813_888);
     /// All capabilities of this build.
     pub const OURS: Self = Self::PATCHES.with_earlier();

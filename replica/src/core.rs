@@ -99,6 +99,8 @@ pub struct Core {
     moves_keys: bool,
     /// See [`Core::send_patches`].
     sends_patches: bool,
+    /// See [`Core::send_digests`].
+    sends_digests: bool,
     deferred_patches: BTreeMap<PartitionId, std::collections::VecDeque<patches::DeferredPatch>>,
     partitions: Partitions,
     /// The records of the partitions that are in memory.
@@ -219,6 +221,7 @@ impl Core {
             is_only_node: false,
             moves_keys: false,
             sends_patches: false,
+            sends_digests: false,
             deferred_patches: BTreeMap::new(),
             table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
             output: Output::default(),

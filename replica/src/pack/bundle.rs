@@ -8,6 +8,7 @@
 //!         | nodes:1 timeout:4 key bytes, postcard of the write          a forwarded write
 //!         | nodes:1 timeout:4 digest:8 key bytes, postcard of the read  a read that the sender has executed too
 //!         | digest:8 key                                                a check of the coordinator's read
+//!         | digest:8                                                    the coordinator's, if that of a read differs
 //!         | gap:1 ..                                                    replies: in memory, on disk, or digests match
 //! outcome = changed number, has:1 [number signed], reply bytes, counter runs
 //! ```
@@ -42,6 +43,7 @@ pub(crate) enum Kind {
     InMemory,
     OnDisk,
     Matches,
+    Digest,
 }
 
 /// A reply of one byte.
@@ -206,6 +208,16 @@ impl BundlePacker {
         self.len += self.items.len() - start;
     }
 
+    /// Adds the answer to a read whose digest differs. Unlike a reply, it keeps its place among the deltas.
+    pub(crate) fn add_digest(
+        &mut self,
+        (partition, ticket): (PartitionId, Ticket),
+        digest: u64,
+        actors: &mut ActorTable,
+    ) {
+        self.add(header(Kind::Digest, partition, ticket), actors, |packer| packer.array(digest.to_le_bytes()));
+    }
+
     /// Adds a reply. The tickets of different cores are far apart, so a run is for one core.
     #[inline]
     pub(crate) fn add_reply(&mut self, (partition, ticket): (PartitionId, Ticket), reply: Reply) {
@@ -251,10 +263,10 @@ pub(crate) struct Item<'b> {
 /// Splits off the first item, unless its header is damaged.
 #[inline]
 fn next_item(items: &[u8]) -> Option<(Item<'_>, &[u8])> {
-    use Kind::{Check, Delta, DeltaFor, DeltaWritten, InMemory, Matches, OnDisk, Read, Write};
+    use Kind::{Check, Delta, DeltaFor, DeltaWritten, Digest, InMemory, Matches, OnDisk, Read, Write};
     let (&[kind, p0, p1, l0, l1, l2, l3, ticket @ ..], rest) = items.split_first_chunk::<HEADER_BYTES>()?;
-    let kind =
-        *[Delta, DeltaFor, DeltaWritten, Write, Read, Check, InMemory, OnDisk, Matches].get(usize::from(kind))?;
+    let kind = *[Delta, DeltaFor, DeltaWritten, Write, Read, Check, InMemory, OnDisk, Matches, Digest]
+        .get(usize::from(kind))?;
     let partition = PartitionId::new(u16::from_le_bytes([p0, p1]))?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes([l0, l1, l2, l3]) as usize)?;
     Some((Item { kind, partition, ticket: Ticket(u64::from_le_bytes(ticket)), body }, rest))
@@ -378,6 +390,11 @@ impl<'b> Item<'b> {
         Some((Unpacker::new(actors, rest).slice().ok()?, u64::from_le_bytes(*digest)))
     }
 
+    /// Returns the body of a [`Kind::Digest`].
+    pub(crate) fn digest(&self) -> Option<u64> {
+        self.body.try_into().ok().map(u64::from_le_bytes)
+    }
+
     /// Returns the timeout of a forwarded request.
     #[inline]
     pub(crate) fn timeout_ms(&self) -> u64 {
@@ -408,6 +425,7 @@ impl<'b> Item<'b> {
         let key_and_digest = || self.key_and_digest(actors).ok_or_else(|| damaged("unexpected end of data"));
         Ok(match (self.kind, self.replies()) {
             (_, Some((reply, _))) => reply.to_message(ticket, partition),
+            (Kind::Digest, _) => Message::FetchedNothing(ticket, partition),
             (Kind::Write, _) => Message::ForwardWrite(ticket, self.request(actors)?),
             // The digest of a whole key equals that of some of its cells only if those are the same on both nodes.
             (Kind::Read, _) => Message::ForwardRead(ticket, self.request(actors)?, key_and_digest()?.1),

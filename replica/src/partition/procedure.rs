@@ -53,6 +53,13 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         Err(Failure::NotUnderstood)
     }
 
+    /// Returns whether a read-only call depends on nothing but its request's key. The owner that receives it may then execute it, and have
+    /// the coordinator check the key's digest.
+    fn may_look_on_any_owner(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
     /// Returns whether a call is idempotent. If so, it may be retried when the node that it was forwarded to fails
     /// ([`Settings::repeats_writes`](crate::Settings::repeats_writes)).
     fn may_be_repeated(&self, call: &[u8]) -> bool {

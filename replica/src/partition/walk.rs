@@ -8,7 +8,7 @@ use crdt::reading;
 use crate::error::StoreError;
 use crate::model::place::{CellId, CellKind};
 use crate::pack::key;
-use crate::pack::plain::{self, Payload};
+use crate::pack::plain::{self, Head, Payload};
 use crate::partition::Partition;
 use crate::partition::rank_index::{IndexBuilder, RankIndex};
 use crate::record;
@@ -52,6 +52,12 @@ impl Partition {
         if let Some(index) = self.caches.rank_indexes.borrow_mut().get(key, kind) {
             return Ok(then(index));
         }
+        // An owner that leaves long reads to the coordinator would otherwise begin the index at each of them.
+        let mut head = Head::default();
+        txn.read(&record::key_record(self.id, key), |record| {
+            plain::read_key(record?, &self.actors, &mut head, |_| ())
+        })?;
+        txn.check_budget(head.cell_count)?;
         let mut builder = IndexBuilder::new(kind);
         let prefix = record::cell(self.id, key, &CellId { kind, name: Vec::new() });
         self.walk_values(txn, &prefix, Start::First, &mut |name, values| {

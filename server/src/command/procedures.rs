@@ -16,8 +16,10 @@ use replica::{
 use crate::acl::{Rights, User};
 use crate::clients::notifications::Notifications;
 use crate::command::data::{geo, key_pages, renames, sorted, stores, streams};
-use crate::command::execute::execute_command;
+use crate::command::execute::{execute_command, execute_resolved};
 use crate::command::map_reduce::{self, Job};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, ONE_KEY};
 use crate::command::{events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
@@ -72,6 +74,12 @@ impl Procedures for Commands {
 
     fn look(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         reply_to(call, keys, &self.node()?)
+    }
+
+    /// Documents are left out, because each owner would keep a decoded copy.
+    fn may_look_on_any_owner(&self, call: &[u8]) -> bool {
+        let command = call::command_name(call).and_then(find).filter(|command| command.keys == ONE_KEY);
+        command.is_some_and(|it| matches!(it.group, "bitmap" | "hash" | "list" | "set" | "sorted-set" | "string"))
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
@@ -183,7 +191,7 @@ fn execute(
         }
         Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
         Call::Command(command) => execute_command(&Arguments::kept(command).on_behalf_of(caller), keys, node),
-        Call::Transaction { watched, commands } => transact((watched, commands), caller, keys, node),
+        Call::Transaction { watched, commands } => transact((watched, commands), &[], caller, keys, node),
         Call::Watch(key) => {
             within(None, keys, |keys| keys.watch(&key.0))?;
             let digest = watch_digest(&key.0, keys, node)?;
@@ -233,9 +241,10 @@ fn watch_digest(name: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Result<Opt
     Ok((digest != 0).then_some(digest ^ moved_to))
 }
 
-/// Executes the commands of a transaction, unless a watched key has changed.
+/// Executes the commands of a transaction, unless a watched key has changed. `resolved` has their descriptions if this node has queued them.
 pub(super) fn transact(
     (watched, commands): (&[(ByteString, u64)], &[Vec<ByteString>]),
+    resolved: &[&Command],
     caller: Option<&Arc<User>>,
     keys: &mut Keys<'_, '_>,
     node: &Arc<Node>,
@@ -246,9 +255,17 @@ pub(super) fn transact(
             return Ok(Reply::NullArray);
         }
     }
-    let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(caller));
-    let replies = words.map(|words| execute_command(&words, keys, node));
-    replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
+    let mut replies = Vec::with_capacity(commands.len());
+    for (index, words) in commands.iter().enumerate() {
+        let arguments = Arguments::kept(words).on_behalf_of(caller);
+        // A user's permissions may have changed since the command was queued.
+        let reply = match resolved.get(index) {
+            Some(command) if caller.is_none() => execute_resolved(command, &arguments, keys, node),
+            _ => execute_command(&arguments, keys, node),
+        };
+        replies.push(reply.map_err(as_execabort)?);
+    }
+    Ok(Reply::Array(replies))
 }
 
 fn flush(database: Option<Namespace>, keys: &mut Keys<'_, '_>) -> Result<Reply, Failure> {

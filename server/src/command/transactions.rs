@@ -148,7 +148,9 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if transaction.is_broken {
         return Reply::error("EXECABORT Transaction discarded because of previous errors.").into();
     }
-    let (mut commands, mut has_script) = (Vec::with_capacity(transaction.commands.len()), false);
+    let mut commands = Vec::with_capacity(transaction.commands.len());
+    let mut resolved = Vec::with_capacity(transaction.commands.len());
+    let mut has_script = false;
     let mut local = Vec::new();
     let budget = Budget::of(node);
     let mut database = session.database;
@@ -168,10 +170,16 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         } else {
             database = selected_database(command, &Arguments::kept(&words), node).unwrap_or(database);
             has_script |= command.keys == KeySpec::Scripted;
+            // `EVALSHA` and `FCALL` have become an `EVAL`.
+            resolved.push(if command.keys == KeySpec::Scripted {
+                find(&words[0].0).unwrap_or(command)
+            } else {
+                command
+            });
             commands.push(words);
         }
     }
-    let step = send(commands, has_script, &watched, session, node);
+    let step = send(commands, &resolved, has_script, &watched, session, node);
     if !local.is_empty() || database != session.database {
         session.continuation =
             Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
@@ -230,12 +238,13 @@ fn interleave(mut all: Vec<Reply>, mut others: IntoIter<Reply>, mut steps: IntoI
 /// Sends the commands of a transaction to the coordinator of their slot, or to that of each slot.
 fn send(
     commands: Vec<Vec<ByteString>>,
+    resolved: &[&Command],
     has_script: bool,
     watched: &Watched,
     session: &mut Session,
     node: &Arc<Node>,
 ) -> Step {
-    let Used { names, need, has_move } = used_keys(&commands, watched, session.database, node);
+    let Used { names, need, has_move } = used_keys(&commands, resolved, watched, session.database, node);
     let keys: Vec<&[u8]> = names.iter().map(|name| Namespace::split(name).1).collect();
     let are_together = node.slots.are_stored_together(&names);
     let is_multi_slot = !are_together || !need.is_empty();
@@ -261,7 +270,8 @@ fn send(
     } else if is_cross_slot_call && !are_together {
         node.note_cross_slot(&keys);
     }
-    let work = |keys: &mut Keys<'_, '_>| transact((&watched, &commands), session.restricted_user(), keys, node);
+    let work =
+        |keys: &mut Keys<'_, '_>| transact((&watched, &commands), resolved, session.restricted_user(), keys, node);
     let has_one_database = names.iter().all(|name| Namespace::split(name).0 == session.database);
     let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
     let may_restart = has_script && node.slots.is_moving();
@@ -295,17 +305,27 @@ struct Used {
     has_move: bool,
 }
 
-fn used_keys(commands: &[Vec<ByteString>], watched: &Watched, mut database: Namespace, node: &Node) -> Used {
+fn used_keys(
+    commands: &[Vec<ByteString>],
+    resolved: &[&Command],
+    watched: &Watched,
+    mut database: Namespace,
+    node: &Node,
+) -> Used {
     let mut used = Used { names: watched.keys(), ..Used::default() };
-    for arguments in commands.iter().map(|words| Arguments::kept(words)) {
-        let Some(command) = find(arguments.get(0)) else { continue };
+    for (words, command) in commands.iter().zip(resolved) {
+        let arguments = Arguments::kept(words);
         database = selected_database(command, &arguments, node).unwrap_or(database);
         used.need.extend(unnamed_keys(command, &arguments, database, node).filter(|_| !node.slots.are_one()));
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();
         let is_one_call = matches!(command.handler, Handler::OnCoordinator(_)) || command.keys == KeySpec::Scripted;
         used.has_move |= is_one_call && keys.len() > 1 && !node.slots.are_together_in(database, keys.iter().copied());
-        used.names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
+        for name in keys.into_iter().map(|key| database.stored(key)) {
+            if used.names.last().is_none_or(|last| **last != *name) {
+                used.names.push(name.into_owned());
+            }
+        }
     }
     used
 }

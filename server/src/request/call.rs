@@ -79,7 +79,8 @@ pub enum Call {
     Nearby(ByteString, ByteString),
 }
 
-/// The first byte of a [`Call::Requests`].
+/// The first bytes of a [`Call::Command`] and a [`Call::Requests`].
+const COMMAND: u8 = 0;
 const REQUESTS: u8 = 14;
 
 /// Returns the stored names in a [`Call::Requests`], without decoding its operations.
@@ -87,6 +88,13 @@ pub(crate) fn joined_keys(operation: &Operation) -> Option<Vec<&[u8]>> {
     let (Operation::Read(Read::Call(call)) | Operation::Write(Write::Call(call))) = operation else { return None };
     let (keys, _) = postcard::take_from_bytes(strip_envelopes(&call.0).1.strip_prefix(&[REQUESTS])?).ok()?;
     Some(keys)
+}
+
+/// Returns the name in an encoded [`Call::Command`], without decoding its arguments.
+pub(crate) fn command_name(call: &[u8]) -> Option<&[u8]> {
+    let (_word_count, name): (usize, &[u8]) =
+        postcard::from_bytes(strip_envelopes(call).1.strip_prefix(&[COMMAND])?).ok()?;
+    Some(name)
 }
 
 /// Iterates over the stored names of a request's keys: its own, or those of a [`Call::Requests`].

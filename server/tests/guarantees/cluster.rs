@@ -615,6 +615,7 @@ pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: 
     let mut core = disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)));
     core.set_moves_keys(true);
     core.send_patches(true);
+    core.send_digests(true);
     core
 }
 

@@ -2,7 +2,7 @@
 
 use crate::core::bundles::MemberIndex;
 use crate::core::coordinate::Caller;
-use crate::core::{Action, Core, Origin, Step};
+use crate::core::{Action, Core, Durability, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::claims::Limit as _;
 use crate::message::{Change, IncarnationLimit, Message};
@@ -32,6 +32,10 @@ impl Core {
             let is_handled = |item: &Item<'_>| match (item.replies(), sender) {
                 (Some((reply, tickets)), _) => {
                     tickets.for_each(|ticket| self.on_reply(step, (from, sender), ticket, reply));
+                    true
+                }
+                (None, _) if item.kind == Kind::Digest => {
+                    self.on_coordinator_digest(step, from, item.ticket, item.digest());
                     true
                 }
                 (None, None) => false,
@@ -72,7 +76,7 @@ impl Core {
         admits(item.partition, &request.key, true) && self.start_fast(step, caller, plan, request).is_ok()
     }
 
-    /// Replies to a read whose digest matches.
+    /// Replies to a read whose digest matches, or whose sender may only lack the deltas that are on their way.
     #[inline]
     fn take_check(
         &mut self,
@@ -92,11 +96,22 @@ impl Core {
         };
         // The coordinator's clock decides what has expired.
         let now_ms = if is_coordinator { step.now.wall_ms } else { 0 };
-        let matches = matches!(local.plain_digest(&Txn::new(step.store, &self.table), key, now_ms), Ok(Some(own)) if own == digest);
-        if !matches || (is_coordinator && !admits(partition, key, false)) {
+        let Ok(Some(own_digest)) = local.plain_digest(&Txn::new(step.store, &self.table), key, now_ms) else {
+            return false;
+        };
+        // A digest cannot wait for a flush, because later deltas would pass it.
+        let may_send_digest = is_coordinator && self.sends_digests && self.settings.durability != Durability::Flushed;
+        if (own_digest != digest && !may_send_digest) || (is_coordinator && !admits(partition, key, false)) {
             return false;
         }
-        self.reply_when_durable(sender, (partition, item.ticket), Reply::Matches, step);
+        let about = (partition, item.ticket);
+        if own_digest == digest {
+            self.reply_when_durable(sender, about, Reply::Matches, step);
+        } else {
+            self.bundles
+                .add((sender, partition), |bundle, delta| bundle.add_digest(about, own_digest, &mut delta.actors));
+            self.bundles.send_if_full(step.out);
+        }
         true
     }
 

@@ -332,3 +332,55 @@ fn damaged_bundle_raises_an_alarm_at_most() {
     }
     assert!(alarms > 20, "{alarms}");
 }
+
+fn three_with_digests() -> Nodes {
+    let mut nodes = three();
+    (0..3).for_each(|at| nodes.core(at).send_digests(true));
+    nodes
+}
+
+#[test]
+fn read_behind_a_forwarded_write_is_answered_at_its_place_without_a_third_node() {
+    let mut nodes = three_with_digests();
+    nodes.up_undetected(&[0, 2]);
+    let answers = run(&mut nodes, 2, [set("k", "1"), get("k"), set("k", "2"), get("k")]);
+    assert_eq!(shown(&answers), ["2 holders", "1", "2 holders", "2"]);
+}
+
+#[test]
+fn read_is_forwarded_again_if_the_copies_still_differ_or_the_view_has_changed() {
+    for has_new_view in [false, true] {
+        let mut nodes = three_with_digests();
+        run(&mut nodes, 0, [set("k", "old")]);
+        nodes.up_undetected(&[0, 1]);
+        run(&mut nodes, 0, [set("k", "new")]);
+        nodes.up_undetected(&[0, 1, 2]);
+        let read = pipeline(&mut nodes, 2, [get("k")]);
+        if has_new_view {
+            nodes.set_view(2, &[0, 2]);
+        }
+        assert_eq!(shown(&nodes.answers_to(|nodes| nodes.deliver(2, read))), ["new"]);
+    }
+}
+
+#[test]
+fn value_that_has_become_large_is_read_by_the_coordinator() {
+    let mut nodes = three_with_digests();
+    let value = "large".repeat(100_000);
+    let read = pipeline(&mut nodes, 2, [get("k")]);
+    run(&mut nodes, 0, [set("k", &value)]);
+    let sent = record(&mut nodes);
+    assert!(shown(&nodes.answers_to(|nodes| nodes.deliver(2, read))) == [value.as_str()]);
+    assert!(sent.take().iter().any(|(bytes, _)| *bytes > value.len()));
+}
+
+#[test]
+fn digest_shows_no_write_that_either_node_must_still_flush() {
+    for flushing in [0, 2] {
+        let mut nodes = three_with_digests();
+        nodes.set_settings(flushing, Settings::default());
+        nodes.hold_flushes();
+        nodes.up_undetected(&[0, 2]);
+        assert_eq!(run(&mut nodes, 2, [set("k", "v"), get("k")]), []);
+    }
+}
