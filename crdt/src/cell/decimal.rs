@@ -158,8 +158,13 @@ impl fmt::Display for Decimal {
             return self.whole.fmt(f);
         }
         let sign = if self.part < 0 { "-" } else { "" };
-        let part = format!("{:0PLACES$}", self.part.unsigned_abs());
-        write!(f, "{sign}{}.{}", self.whole.unsigned_abs(), part.trim_end_matches('0'))
+        let mut part = self.part.unsigned_abs();
+        let mut places = PLACES;
+        while part.is_multiple_of(10) {
+            part /= 10;
+            places -= 1;
+        }
+        write!(f, "{sign}{}.{part:0places$}", self.whole.unsigned_abs())
     }
 }
 

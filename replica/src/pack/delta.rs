@@ -200,8 +200,7 @@ impl<'b> DeltaReader<'b> {
     pub(crate) fn next_plain_key(&self) -> Option<&'b [u8]> {
         let mut unpacker = self.unpacker()?;
         unpacker.byte().ok().filter(|tag| tag & !(SEEN_DOT | ENTRY) == CELL)?;
-        let key = unpacker.slice().ok()?;
-        (unpacker.byte().ok()? != CellKind::Deadline.code()).then_some(key)
+        unpacker.slice().ok()
     }
 
     /// Passes the next change to `apply` if it is plain, and steps past it if that returns `true`. Returns whether it has.

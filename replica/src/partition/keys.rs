@@ -658,9 +658,14 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn place(&self, key: &[u8], cell: &CellId) -> Result<Option<u64>, StoreError> {
-        let found = self.read(key, &Read::Cells(vec![cell.clone()]))?;
-        let Some(state) = found.cell(cell) else { return Ok(None) };
-        let SortKey::At(score) = SortKey::of(cell.kind, &state.live) else { return Ok(None) };
+        let sort_key = match self.value(key, cell.kind, &cell.name)? {
+            (Some(CellKind::Score), Some(score)) => SortKey::of_score(&score),
+            _ => {
+                let found = self.read(key, &Read::Cells(vec![cell.clone()]))?;
+                found.cell(cell).map_or(SortKey::Unranked, |state| SortKey::of(cell.kind, &state.live))
+            }
+        };
+        let SortKey::At(score) = sort_key else { return Ok(None) };
         self.with_rank_index(key, cell.kind, |index| index.rank(score, &cell.name))
     }
 

@@ -295,7 +295,13 @@ impl Partition {
             return Ok(Some((open.kind(), None)));
         }
         txn.read(open.cell_path(kind, name), |record| match record {
-            Some(record) => plain::read_cell(record, &self.actors, value_of)?.map(|value| (Some(kind), Some(value))),
+            Some(record) => {
+                // Such as a score with increments. Nothing in a plain key has expired.
+                let of_any_cell =
+                    || Some(reading::winner(&key::unpack_cell(record, &self.actors).ok()?.live)?.into_owned());
+                let value = plain::read_cell(record, &self.actors, value_of).flatten().or_else(of_any_cell)?;
+                Some((Some(kind), Some(value)))
+            }
             None => Some((Some(kind), None)),
         })
     }

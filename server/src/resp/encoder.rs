@@ -96,7 +96,14 @@ impl Encoder<'_> {
     }
 
     fn header(&mut self, kind: u8, count: usize) {
-        self.line(kind, IntegerText::count(count).as_bytes());
+        // A copy of a fixed length needs no call, and most lengths are small.
+        let digit = |place: usize| b'0' + (count / place % 10) as u8;
+        match count {
+            0..10 => self.out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+            10..100 => self.out.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+            100..1_000 => self.out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+            _ => self.line(kind, IntegerText::count(count).as_bytes()),
+        }
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {

@@ -3,30 +3,30 @@
 mod feed;
 mod patch;
 mod remote;
+mod ttl;
 
 use std::borrow::Cow;
 
 use crdt::rules::Label;
-use crdt::{Decimal, Mark, Tally, reading};
+use crdt::{Decimal, Mark, Tally};
 
 use crate::error::StoreError;
-use crate::id::{Actor, Dot};
+use crate::id::Dot;
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef, dot_digest};
 use crate::operation::{Write, Written};
 use crate::pack::delta::PlainChange;
 use crate::pack::key::only_value;
-use crate::pack::plain::{self, Head, Payload, Single};
+use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
 use crate::partition::large_value::LargeValue;
 use crate::partition::open::{Growth, size_of};
 use crate::partition::pending::PendingWrite;
-use crate::partition::plain::{PlainKey, Stored, Ttl, count_of};
+use crate::partition::plain::{PlainKey, Stored, count_of};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::removed::Identity;
 use crate::store::Txn;
-use crate::wal::splice::MIN_SPLICED_BYTES;
 
 /// The result of a write, without its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -292,28 +292,6 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.add_event(dot, PlaceRef::Key(key));
     }
 
-    /// Replaces the TTL cell. Its old entry is `replaced`, unless an event has already removed it.
-    fn replace_ttl(&mut self, replaced: Option<Dot>, new: Option<(&Label<Actor>, u64)>) {
-        let old = self.open.ttl.take();
-        let cell = (CellKind::Deadline, &b""[..]);
-        let mut digits = itoa::Buffer::new();
-        let mark = new.map(|(label, _)| label.to_mark(&self.partition.mint()));
-        let payload =
-            new.zip(mark.as_ref()).map(|((_, ms), mark)| Payload::Labelled(digits.format(ms).as_bytes(), mark));
-        let single = payload.and_then(|payload| self.replace(cell, replaced, Some(payload)));
-        self.open.cell_path(CellKind::Deadline, b"");
-        let old_cell = old.map(|ttl| OldCell { dot: Some(ttl.dot), record: ttl.record, ..OldCell::default() });
-        let record = self.store_cell(cell, &old_cell.unwrap_or_default(), single.as_ref());
-        self.partition.reindex_ttl(self.txn, self.key, old.map(|ttl| ttl.ms), new.map(|(_, ms)| ms));
-        self.open.head.has_ttl = new.is_some();
-        self.open.ttl = new.zip(single).map(|((_, ms), single)| Ttl {
-            dot: single.dot,
-            ms,
-            fingerprint: self.partition.fingerprint_of(&single),
-            record,
-        });
-    }
-
     /// Replaces the key with a string, and gives that a TTL.
     #[inline]
     pub(in crate::partition) fn set(&mut self, value: &[u8], expiry_ms: Option<u64>) -> Option<Applied> {
@@ -332,38 +310,6 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         self.save(old, new.as_ref());
         Some(Applied::changed(1 + u64::from(expiry_ms.is_some())))
-    }
-
-    /// Gives an existing key a TTL. The general code does that without copying a large string.
-    fn expire(&mut self, text: &[u8]) -> Result<Option<Applied>, StoreError> {
-        let env = &self.pending.env;
-        let ms = reading::parse_integer(text)
-            .and_then(|ms| u64::try_from(ms).ok())
-            .filter(|ms| env.allows_per_value_ttls && *ms > env.wall_ms);
-        let old = self.open.ttl;
-        let is_plain = old.map_or(!self.open.head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
-            && self.open.record.bytes < MIN_SPLICED_BYTES as i64;
-        let (true, Some(ms), Some(label)) = (is_plain, ms, self.open.ttl_label()) else { return Ok(None) };
-
-        // The key's record is written again with its new digest.
-        let mut value = None;
-        if self.open.value.is_some() {
-            self.open.buffer[0] = b'K';
-            self.txn.read(&self.open.buffer[..self.open.path_len], |record| {
-                plain::read_key(record?, &self.partition.actors, &mut Head::default(), |single| {
-                    value = Some(single.to_entry())
-                })
-            })?;
-        }
-        let single = self.open.value.zip(value.as_ref()).and_then(|((dot, _), entry)| Single::of(dot, entry));
-        assert_eq!(single.is_some(), self.open.value.is_some(), "the open key's value is plain");
-        self.record_removed_ttl();
-        if matches!(label, Label::ValueTtl(_)) {
-            self.partition.record_reference(self.key, (CellKind::Value, b""));
-        }
-        self.replace_ttl(old.map(|ttl| ttl.dot), Some((&label, ms)));
-        self.save(single.map(|single| single.dot), single.as_ref());
-        Ok(Some(Applied::changed(old.is_none().into())))
     }
 
     fn remove_string(&mut self) -> Option<Applied> {

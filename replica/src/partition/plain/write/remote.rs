@@ -1,6 +1,6 @@
 //! Applies the events of other nodes to plain keys.
 
-use crdt::Hlc;
+use crdt::{Hlc, reading};
 
 use crate::error::StoreError;
 use crate::model::feed;
@@ -9,6 +9,7 @@ use crate::pack::delta::{DeltaReader, PlainChange};
 use crate::pack::plain::{Payload, Single};
 use crate::partition::plain::count_of;
 use crate::partition::plain::write::PlainWrite;
+use crate::wal::splice::MIN_SPLICED_BYTES;
 
 /// Returns whether an entry makes its cell present, whatever else the cell has seen.
 #[inline]
@@ -45,11 +46,40 @@ impl PlainWrite<'_, '_> {
         Ok(changes.next != first)
     }
 
+    /// As [`PlainWrite::apply_remote`], for a TTL of the whole key.
+    fn apply_remote_ttl(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
+        let Some(single @ Single { payload: Payload::Labelled(text, mark), .. }) = change.entry else {
+            return Ok(false);
+        };
+        let Some(ms) = reading::parse_integer(text).and_then(|ms| u64::try_from(ms).ok()) else { return Ok(false) };
+        let covers_key = self.open.ttl_label().is_some_and(|label| label.to_mark(&change.dot) == **mark);
+        if !covers_key || self.open.record.bytes >= MIN_SPLICED_BYTES as i64 {
+            return Ok(false);
+        }
+        if self.open.head.has_ttl {
+            self.partition.load_ttl(self.txn, self.open, 0)?;
+        }
+        let replaces_cell = match (self.open.ttl, change.replaced) {
+            (Some(old), Some(replaced)) => old.dot == replaced && self.partition.meta.clock.contains(&replaced),
+            (None, None) => !self.open.head.has_ttl,
+            _ => false,
+        };
+        if replaces_cell {
+            self.partition.add_to_clock(self.txn, change.dot, change.place());
+            self.store_ttl(Some((*single, ms)));
+            self.save_with_same_value()?;
+        }
+        Ok(replaces_cell)
+    }
+
     /// Applies a new event that replaces exactly what its cell holds here. Returns `false` for any other, which needs a
     /// merge.
     #[inline]
     fn apply_remote(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
         let PlainChange { cell: cell @ (kind, _), dot, replaced, entry, .. } = *change;
+        if kind == CellKind::Deadline {
+            return self.apply_remote_ttl(change);
+        }
         if !entry.is_none_or(|single| is_present(kind, single))
             || !replaced.map_or(entry.is_some(), |old| self.partition.meta.clock.contains(&old))
         {
