@@ -27,7 +27,8 @@ async function main() {
       .catch((error) => (error.name === 'AbortError' ? add() : Promise.reject(error)));
     await add();
     expected.set(n, 2 * n);
-    await sleep(300);
+    // On a slow disk the workers are slower than the producer.
+    do await sleep(300); while (expected.size - sums.size > 20 && !fs.existsSync(`${directory}/stop`));
   }
   for (let waited = 0; waited < 600 && sums.size < expected.size; waited += 1) await sleep(100);
   assert.deepStrictEqual(sums, expected);

@@ -18,6 +18,7 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 PORT, DIRECTORY, FRAMEWORK = int(sys.argv[1]), Path(sys.argv[2]), sys.argv[3]
+MAX_BACKLOG = 20
 client = redis.Redis(port=PORT, socket_timeout=60, retry=Retry(ConstantBackoff(0.2), 200))
 
 
@@ -25,6 +26,19 @@ def numbers():
     for number in itertools.takewhile(lambda _: not (DIRECTORY / "stop").exists(), itertools.count()):
         yield number
         time.sleep(0.2)
+
+
+def finished():
+    runs = DIRECTORY / FRAMEWORK
+    return set(map(int, runs.read_text().split())) if runs.exists() else set()
+
+
+def job_numbers():
+    """On a slow disk a worker is slower than its producer, and would need minutes for the backlog."""
+    for number in numbers():
+        while number - len(finished()) > MAX_BACKLOG and not (DIRECTORY / "stop").exists():
+            time.sleep(0.2)
+        yield number
 
 
 def record(number):
@@ -35,7 +49,7 @@ def record(number):
 def finish(count, failed_pops=(), restore=lambda: None):
     """Waits until every job has run. A client that lost its connection may have sent one twice."""
     deadline = time.monotonic() + 60
-    while missing := set(range(count)) - set(map(int, (DIRECTORY / FRAMEWORK).read_text().split())):
+    while missing := set(range(count)) - finished():
         if time.monotonic() > deadline:
             assert len(missing) <= len(failed_pops), f"{FRAMEWORK} lost {missing} of {count} jobs"
             break
@@ -71,7 +85,7 @@ def with_celery():
     )
     task = app.task(record, name="record")
     with start_worker(app, pool="solo", perform_ping_check=False):
-        count = len([task.delay(number) for number in numbers()])
+        count = len([task.delay(number) for number in job_numbers()])
         # The worker itself looks for unacknowledged jobs only every 100 s, and may have left their mutex behind.
         client.delete("unacked_mutex")
         channel = app.connection().channel()
@@ -84,7 +98,9 @@ def with_rq():
     queue = rq.Queue(connection=client)
 
     def produce():
-        finish(len([queue.enqueue("jobs_under_faults.record", number) for number in numbers()]))
+        count = len([queue.enqueue("jobs_under_faults.record", number) for number in job_numbers()])
+        # A job stays in this list if the reply to its move is lost. RQ would take minutes to report it.
+        finish(count, restore=lambda: queue.count or client.lmove(queue.intermediate_queue_key, queue.key))
 
     threading.Thread(target=produce, daemon=True).start()
     rq.SimpleWorker([queue], connection=client).work(logging_level="WARNING")
