@@ -384,3 +384,19 @@ fn digest_shows_no_write_that_either_node_must_still_flush() {
         assert_eq!(run(&mut nodes, 2, [set("k", "v"), get("k")]), []);
     }
 }
+
+#[test]
+fn read_shows_no_earlier_state_than_one_before_it_that_was_forwarded_again() {
+    let mut nodes = three_with_digests();
+    let first = pipeline(&mut nodes, 2, [get("k")]);
+    run(&mut nodes, 0, [set("k", "1")]);
+    let second = nodes.handle(2, Event::Client(RequestId(1), get("k")));
+    let from = nodes.id(2);
+    let mut replies = Vec::new();
+    for (_, message) in first.into_iter().chain(second) {
+        replies.push(nodes.handle(0, Event::Peer(from, message)));
+    }
+    // This overtakes both replies, as the page of a pull can.
+    run(&mut nodes, 0, [set("k", "2")]);
+    assert_eq!(shown(&nodes.answers_to(|nodes| nodes.deliver(0, replies.concat()))), ["2", "2"]);
+}

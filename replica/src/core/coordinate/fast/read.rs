@@ -4,16 +4,16 @@
 //! executes the read at its place among the client's other commands. The coordinator asks the next owner. If that one
 //! differs and has nothing that the coordinator lacked, it is only behind, and the result stands.
 
+mod reread;
+
 use crate::context::Context;
 use crate::core::bundles::{MAX_ITEM_BYTES, MemberIndex, Owners};
 use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::coordinate::fast::{Brief, Caller, Plan};
-use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
 use crate::core::read_budget::Reservation;
-use crate::core::{Action, Core, Origin, Step};
+use crate::core::{Core, Origin, Step};
 use crate::id::{NodeId, PartitionId};
-use crate::message::Message;
 use crate::message::Ticket;
 use crate::operation::{Answer, CELL_BYTES, Failure, Found, Operation, Read, Request};
 use crate::partition::procedure::Procedures;
@@ -67,15 +67,6 @@ fn can_be_sent(key: &[u8], read: &Read, procedures: &dyn Procedures) -> bool {
 }
 
 impl Core {
-    /// Makes this coordinator answer with its digest if that of a forwarded read differs. The digest follows the deltas that the sender
-    /// lacked, so the sender reads its own copy again, and no third node is asked.
-    ///
-    /// Every node needs [`Capabilities::PATCHES`](crate::Capabilities::PATCHES). If the copies still differ, the read is forwarded once more, so a
-    /// shell must hold a client's write back until its earlier reads of that key have ended.
-    pub fn send_digests(&mut self, sends_digests: bool) {
-        self.sends_digests = sends_digests;
-    }
-
     #[inline]
     pub(super) fn read_fast(
         &mut self,
@@ -190,40 +181,6 @@ impl Core {
             let (me, other) = (self.me.node, self.bundles.node(by));
             let coordinator_first = if read.foreign_events.is_some() { [me, other] } else { [other, me] };
             self.answer_read(step, caller, read.result, &coordinator_first[..needed.into()]);
-        }
-    }
-
-    /// Answers a forwarded read from this copy if that now has the coordinator's digest. Otherwise the coordinator executes it.
-    pub(in crate::core) fn on_coordinator_digest(
-        &mut self,
-        step: &mut Step<'_>,
-        from: NodeId,
-        ticket: Ticket,
-        digest: Option<u64>,
-    ) {
-        if let Some(queued) = self.queue.take(ticket) {
-            if let Queued { caller, partition, needed, started_ms, state: State::Read(checked), .. } = &queued
-                && let Operation::Read(read) = &checked.request.operation
-                && self.is_current(*partition)
-                && self.unflushed_batch_of(*partition).is_none()
-                && let Some((result, own_digest)) =
-                    self.read_own_copy(step, *caller, (*partition, &checked.request.key), read)
-                && Some(own_digest) == digest
-                // The read was admitted with the size of its first result.
-                && result.1.is_none()
-            {
-                self.hedges.record_latency(step.now.mono_ms.saturating_sub(*started_ms));
-                return self.answer_read(step, *caller, result, &[from, self.me.node][..usize::from(*needed)]);
-            }
-            self.promote_taken(step, ticket, queued);
-        }
-        if let Some(pending) = self.pending_requests.get_mut(&ticket)
-            && let Awaited::Forwarded { to, read: Some(request), local_result, .. } = &mut pending.awaited
-            && local_result.take().is_some()
-        {
-            let request = with_time_left(step, Request::clone(request), pending.deadline_ms);
-            self.bundles.send_before(pending.partition, step.out);
-            step.out.push(Action::Send(*to, Message::Forward(ticket, request)));
         }
     }
 
