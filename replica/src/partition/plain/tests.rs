@@ -330,3 +330,17 @@ fn spliced_record_survives_rollbacks_and_a_replay_from_any_retained_batch() {
         }
     }
 }
+
+#[test]
+fn rank_index_beyond_the_budget_is_not_begun() {
+    let mut replica = Replica::new(true);
+    let add = Write::Add((0..100).map(|number| vec![number].into()).collect());
+    let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
+    replica.transact(|partition, txn| partition.write_key(txn, b"a", &add, &mut pending)).unwrap();
+    replica.table.get_mut().visited_records.set(0);
+    let built = replica.transact(|partition, txn| {
+        txn.set_budget(Some(50));
+        partition.with_rank_index(txn, b"a", CellKind::Member, |_| ())
+    });
+    assert!(built.is_err() && replica.table.get_mut().visited_records.get() <= 1);
+}

@@ -400,3 +400,31 @@ fn read_shows_no_earlier_state_than_one_before_it_that_was_forwarded_again() {
     run(&mut nodes, 0, [set("k", "2")]);
     assert_eq!(shown(&nodes.answers_to(|nodes| nodes.deliver(0, replies.concat()))), ["2", "2"]);
 }
+
+#[test]
+fn read_only_call_runs_on_the_clients_node_only_if_its_procedures_allow_that() {
+    #[derive(Debug)]
+    struct NameOfNode;
+
+    impl replica::Procedures for NameOfNode {
+        fn call(&self, _: &[u8], _: &mut replica::Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+            Err(Failure::NotUnderstood)
+        }
+
+        fn look(&self, _: &[u8], keys: &mut replica::Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+            Ok(keys.next_dot().actor.node.0.as_bytes().to_vec())
+        }
+
+        fn may_look_on_any_owner(&self, call: &[u8]) -> bool {
+            call == b"anywhere"
+        }
+    }
+
+    let mut nodes =
+        Nodes::with_procedures(3, Settings::default(), std::sync::Arc::new(NameOfNode)).with_bundles(&[0, 1, 2]);
+    for (call, executor) in [("anywhere", 2), ("other", 0)] {
+        let answers = run(&mut nodes, 2, [request("k", Operation::Read(Read::Call(call.into())))]);
+        let [(_, Answer::Found(found))] = &answers[..] else { panic!("{answers:?}") };
+        assert_eq!(found.said.0, nodes.id(executor).0.as_bytes());
+    }
+}

@@ -13,8 +13,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "any digest matches",
         file: "replica/src/core/bundles/receive.rs",
-        guard: "Ok(Some(own)) if own == digest",
-        replacement: "Ok(Some(own)) if own == digest || true",
+        guard: "let may_send_digest =",
+        replacement: "let digest = own_digest; let may_send_digest =",
         args: NODES,
     },
     Mutant {
