@@ -541,6 +541,9 @@ impl Connection {
         // reads from the owners would be overtaken by later ones.
         let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
         let runs_alone = runs_alone || is_long || reads_first || self.session.tracking.is_some();
+        let follows_monotonic_read =
+            self.outbox.has_monotonic_read.get() && self.outbox.is_reading(|| dispatch::keys_of(arguments));
+        let runs_alone = runs_alone || follows_monotonic_read;
         let held = &self.outbox.held_writes;
         let mut partition = None;
         if (may_overtake || held.len() > 0) && !runs_alone {

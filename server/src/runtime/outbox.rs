@@ -56,6 +56,8 @@ pub struct Outbox {
     read_key_bits: [Cell<u64>; 16],
     /// Whether any of those bits is set.
     has_reads: Cell<bool>,
+    /// Whether any of those reads is monotonic. Later reads of their keys then wait too, because two in flight may see states in either order.
+    pub(super) has_monotonic_read: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
     pub(super) closes_on_no_quorum: Cell<bool>,
@@ -93,6 +95,7 @@ impl Outbox {
 
     fn forget_reads(&self) {
         if self.has_reads.take() {
+            self.has_monotonic_read.set(false);
             self.read_key_bits.iter().for_each(|word| word.set(0));
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use fastrand::Rng;
 
-use crate::support::{Client, Http, Process, until_synced};
+use crate::support::{Client, Http, Process, three_nodes_with, until_synced};
 
 /// Sends random commands on a client's own keys, and compares each reply with a model.
 fn check_pipelines(client: &mut Client, seed: u64) {
@@ -80,4 +80,30 @@ fn pipelined_cross_slot_calls_on_the_general_route_share_syncs() {
     let syncs =
         metrics.text().lines().find_map(|line| line.strip_prefix("dotted_sync_duration_seconds_count ")).unwrap();
     assert!(syncs.parse::<u32>().unwrap() < 300, "{syncs} syncs");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn pipelined_monotonic_reads_of_a_busy_key_never_go_back() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--durability", "interval", "--timeout-ms", "20000"]);
+    until_synced(&nodes.each_ref());
+    nodes[0].client().run("DOT.WITH W 3 INCR n");
+    // Reads that are suddenly slow are hedged.
+    nodes[0].client().run("DOT.FAULT DELAY 15");
+    std::thread::scope(|scope| {
+        let readers = nodes.each_ref().map(|node| {
+            let mut client = node.client();
+            scope.spawn(move || {
+                for _ in 0..4 {
+                    let replies = client.run_pipeline(&["DOT.WITH STRICT MONOTONIC GET n"; 20]);
+                    assert!(replies.iter().map(|reply| reply.parse::<u64>().expect(reply)).is_sorted(), "{replies:?}");
+                }
+            })
+        });
+        let mut writers = nodes.each_ref().map(Process::client);
+        while !readers.iter().all(|reader| reader.is_finished()) {
+            writers.iter_mut().for_each(|writer| _ = writer.run("DOT.WITH W 1 INCR n"));
+        }
+    });
 }

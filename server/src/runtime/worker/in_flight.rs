@@ -177,6 +177,9 @@ impl InFlight {
         if !matches!(request.operation, Operation::Read(_)) {
             return;
         }
+        if request.quorum.write_back {
+            self.outbox.has_monotonic_read.set(true);
+        }
         if request.key.is_empty()
             && let Some(keys) = call::joined_keys(&request.operation)
         {
