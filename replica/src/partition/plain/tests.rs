@@ -224,7 +224,7 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
 /// Two authors take turns, each with a copy that may lag. Some of their deltas therefore need a merge.
 #[test]
 fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_records() {
-    for seed in seeds::range(300) {
+    for seed in seeds::range(450) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let usual = KINDS[rng.usize(..8).saturating_sub(2)];
         let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false)));
@@ -240,8 +240,13 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
                     replica.transact(|partition, txn| partition.apply_delta(txn, &changes).unwrap());
                 }
             }
-            let ops: Vec<_> =
+            let mut ops: Vec<_> =
                 (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
+            // Concurrent renewals of one TTL are rare otherwise.
+            if seed % 3 == 1 && rng.u8(..4) > 0 {
+                let at_ms = (now_ms + 900).to_string();
+                ops = vec![(KEYS[0], Op::Apply(Write::Put(CellKind::Deadline, vec![("".into(), at_ms.into())])))];
+            }
             let env = WriteEnv { timestamp: Hlc(now_ms << 16 | step), wall_ms: now_ms, ..WriteEnv::TIMELESS };
             let [packed, listed] = [(packing, true), (listing, false)].map(|(replica, packs)| {
                 let mut pending = PendingWrite::new(env);
