@@ -296,7 +296,7 @@ impl Partition {
         }
         txn.read(open.cell_path(kind, name), |record| match record {
             Some(record) => {
-                // Such as a score with increments. Nothing in a plain key has expired.
+                // A cell may have several entries, as a score with increments does. Nothing in a plain key has expired.
                 let of_any_cell =
                     || Some(reading::winner(&key::unpack_cell(record, &self.actors).ok()?.live)?.into_owned());
                 let value = plain::read_cell(record, &self.actors, value_of).flatten().or_else(of_any_cell)?;

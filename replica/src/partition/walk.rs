@@ -52,7 +52,7 @@ impl Partition {
         if let Some(index) = self.caches.rank_indexes.borrow_mut().get(key, kind) {
             return Ok(then(index));
         }
-        // An owner that leaves long reads to the coordinator would otherwise begin the index at each of them.
+        // Fail early. An owner that forwards long reads never finishes the index, and would spend its budget on each read.
         let mut head = Head::default();
         txn.read(&record::key_record(self.id, key), |record| {
             plain::read_key(record?, &self.actors, &mut head, |_| ())

@@ -204,7 +204,7 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     let keys = command.keys_in(arguments).ok()?;
     let are_together = node.slots.are_together_in(session.database, keys.iter().copied());
     let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, session.database, node));
-    // Each such handler for several sets reads their sizes first.
+    // `SINTER` and its like read the sizes of their sets first, which is a round of its own.
     let is_one_round =
         matches!(command.handler, Handler::OnKeys(_)) && !command.has(Flags::IN_TURN) && command.group != "set";
     let is_read = command.has(Flags::READ_ONLY) && !keys.is_empty() && command.keys != KeySpec::Inner;

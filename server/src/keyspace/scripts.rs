@@ -15,7 +15,7 @@ pub struct Scripts(Mutex<Cache>);
 #[derive(Debug, Default)]
 struct Cache {
     scripts: foldhash::HashMap<String, CachedScript>,
-    /// The SHA-1 of each of their texts, which takes longer to compute than a short script takes to run.
+    /// The SHA-1 of each cached text, so that a repeated `EVAL` does not compute it again.
     names: foldhash::HashMap<Arc<[u8]>, String>,
     bytes: usize,
     /// Counts uses, to order them.
@@ -113,5 +113,16 @@ mod tests {
         let flood: Vec<String> = (0..20).map(|number| scripts.keep(&vec![number; MAX_CACHE_BYTES / 16])).collect();
         assert!(scripts.with(|cache| cache.bytes <= MAX_CACHE_BYTES));
         assert!(scripts.get(&queue).is_some() && scripts.get(&flood[19]).is_some() && scripts.get(&flood[0]).is_none());
+    }
+
+    #[test]
+    fn evicted_script_is_freed() {
+        let scripts = Scripts::default();
+        let text = scripts.get(&scripts.keep(b"return 1")).unwrap();
+        scripts.with(|cache| {
+            cache.bytes += super::MAX_CACHE_BYTES;
+            cache.evict();
+        });
+        assert_eq!(std::sync::Arc::strong_count(&text), 1);
     }
 }

@@ -274,7 +274,7 @@ pub(crate) fn read_slice<T: 'static>(
     })
 }
 
-/// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
+/// Runs a read-only command on an owner of its key, against the merged state of a read quorum. Only the reply travels
 /// back, not the key's contents.
 pub(crate) fn forward_read(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     forward_read_with(key, arguments, session, node, &|keys| execute_command(arguments, keys, node))

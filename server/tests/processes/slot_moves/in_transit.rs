@@ -43,16 +43,12 @@ fn counts_scans_scripts_and_feeds_are_right_and_do_not_wait_for_the_end() {
     fill(&mut client, KEYS - 2);
     client.run_all("MSET {k:x}a 1 {k:x}b 0; DOT.BUCKET SET k:123 FEED 1h");
     client.until("DOT.CHANGES k:123 -", |page| page.contains("k:1234"));
-    // The scan races with the move, and may lose on a busy machine. Commands that waited for the end would lose every time.
-    let mut outrun_moves = BTreeSet::new();
-    for (round, change) in ["GATHER PREFIX k:", "SPREAD ALL"].repeat(3).into_iter().enumerate() {
+    for (round, change) in ["GATHER PREFIX k:", "SPREAD ALL"].into_iter().enumerate() {
         let mut driver = begin(change, &nodes);
         assert_eq!(client.run("EVAL return(redis.call('incr','{k:x}b')) 1 {k:x}a"), (round + 1).to_string());
         assert_eq!(client.run_all("MGET k:1 k:2; DBSIZE"), format!("1 2; {KEYS}"));
         assert_eq!(scan(&mut client).len(), KEYS);
-        if is_moving(&mut client) {
-            outrun_moves.insert(change);
-        }
+        assert!(is_moving(&mut client), "{change}");
         let changes = client.run("DOT.CHANGES k:123 - COUNT 100");
         assert!((1230..1240).all(|n| changes.contains(&format!("k:{n}\n"))) && !changes.contains("none"), "{changes}");
         nodes[0].client().run("DOT.FAULT HEAL");
@@ -61,11 +57,7 @@ fn counts_scans_scripts_and_feeds_are_right_and_do_not_wait_for_the_end() {
             assert_eq!(client.run("DBSIZE"), KEYS.to_string());
         }
         assert_eq!(driver.receive_text(), "OK");
-        if outrun_moves.len() == 2 {
-            return;
-        }
     }
-    panic!("the commands ended before the move only for {outrun_moves:?}");
 }
 
 #[test]

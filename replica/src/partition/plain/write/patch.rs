@@ -8,7 +8,7 @@ use crate::pack::plain::{Payload, Single};
 use crate::partition::large_value::LargeValue;
 
 impl PlainWrite<'_, '_> {
-    /// Takes the patch if it applies it.
+    /// Applies a patch, and leaves it empty. With `None` the caller still has it for the general code.
     pub(in crate::partition) fn patch(&mut self, patch: &mut Patch) -> Option<()> {
         if self.open.head.cell_count > 0 || !self.is_replaceable() {
             return None;
