@@ -69,6 +69,8 @@ impl Partition {
                 ControlFlow::Continue(())
             })?;
             seen = seen.minus(&kept);
+        } else {
+            self.note_unrecorded_removal();
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         let (feeds, floor) = (self.stored_feeds(txn)?, [change.dot].into_iter().collect());

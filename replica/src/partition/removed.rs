@@ -3,6 +3,8 @@
 //! A moved entry has a new dot, so the event of its removal does not reach it. It is found by a fingerprint instead. The records stay in
 //! memory until the reachable replicas have their events. A node that is *cut off* from a majority stores them as
 //! [retractions](super::retraction), along with those from the moments before it noticed.
+//!
+//! Until it notices, it does not record a flush or the removal of a large key, which read no cells. It must not acknowledge those alone.
 
 use crdt::rules::{Label, number};
 use crdt::{Content, Decimal, Hlc, Mark, reading};
@@ -153,6 +155,8 @@ pub(super) struct Removed {
     names: Vec<u8>,
     /// The dot counter at the last round of anti-entropy. Later records stay, because peers are found unreachable one by one.
     minted_at_last_round: u64,
+    /// The counter of the last removal that has no records; 0 if there is none.
+    last_unrecorded: u64,
 }
 
 impl Removed {
@@ -164,6 +168,7 @@ impl Removed {
 
     /// Forgets the removals by this node's events after a counter.
     pub(super) fn forget_after(&mut self, counter: u64) {
+        self.last_unrecorded = self.last_unrecorded.min(counter);
         while let Some(record) = self.records.pop_if(|record| record.event > counter) {
             self.names.truncate(self.names.len() - record.name_bytes());
         }
@@ -206,6 +211,19 @@ impl Partition {
         names.drain(..records.drain(..count).map(|record| record.name_bytes()).sum::<usize>());
         records.shrink_to(4 * records.len());
         names.shrink_to(4 * names.len());
+    }
+
+    /// Notes that the next event is a removal without records.
+    pub(super) fn note_unrecorded_removal(&mut self) {
+        if self.removed.is_recording {
+            self.removed.last_unrecorded = self.minted() + 1;
+        }
+    }
+
+    /// Returns whether this event or a later one is a removal that could not follow a slot move.
+    #[inline]
+    pub(crate) fn has_unrecorded_removal_from(&self, first: &Dot) -> bool {
+        first.counter <= self.removed.last_unrecorded
     }
 
     /// Returns whether the majority cannot have an entry.
@@ -278,8 +296,11 @@ impl Partition {
         seen: &Context,
         resets: &[(CellId, Vec<Seen>)],
     ) -> Result<(), StoreError> {
-        let is_affordable = self.removed.cut_off_at.is_some() || open.record.cell_count < MAX_RECORDED_CELLS;
-        if !self.removed.is_recording || !is_affordable || feed::is_hidden(&open.key) {
+        if !self.removed.is_recording || feed::is_hidden(&open.key) {
+            return Ok(());
+        }
+        if self.removed.cut_off_at.is_none() && open.record.cell_count >= MAX_RECORDED_CELLS {
+            self.note_unrecorded_removal();
             return Ok(());
         }
         txn.check_budget(open.record.cell_count)?;

@@ -25,5 +25,6 @@ mod stand_ins;
 mod support;
 mod terms;
 mod trims;
+mod unrecorded_removals;
 mod write_elision;
 mod zones;

@@ -6,7 +6,7 @@ use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::replicate::{Ack, estimated_bytes};
 use crate::core::{Action, Core, Origin, Step};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::{Change, Delivery, IncarnationLimit, Message, Ticket};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{WriteEnv, WriteOp};
@@ -89,11 +89,14 @@ impl Core {
     pub(super) fn replicate(
         &mut self,
         step: &mut Step<'_>,
-        task: Task,
+        mut task: Task,
         mut written: Written,
         changes: Vec<Change>,
         copies: Vec<Vec<Change>>,
     ) -> Result<(), Failure> {
+        if changes.first().is_some_and(|first| self.has_unrecorded_removal(task.partition, &first.dot)) {
+            task.required_quorum.owners = task.required_quorum.owners.max(self.owners_for_unrecorded_removal(task));
+        }
         let Task { origin, partition, required_quorum: need, .. } = task;
         let local = self.partitions.get(partition);
         let is_applied = |it: &Change| it.dot.actor == self.me && local.is_some_and(|p| p.clock().contains(&it.dot));
@@ -180,6 +183,22 @@ impl Core {
         // Last, because this node's own acknowledgement may already complete the pending request.
         self.acknowledge_write(step, partition, Ack { to: self.me.node, ticket, level: requested });
         Ok(())
+    }
+
+    /// Returns whether the write that begins with this event has removed entries without a record of them.
+    #[inline]
+    pub(super) fn has_unrecorded_removal(&self, partition: PartitionId, first: &Dot) -> bool {
+        self.partitions.get(partition).is_some_and(|local| local.has_unrecorded_removal_from(first))
+    }
+
+    /// Returns the owners that must hold such a write. If this node turns out to be cut off, a sloppy quorum would shrink to it
+    /// alone, and a slot move by the other nodes would bring the removed entries back.
+    fn owners_for_unrecorded_removal(&self, task: Task) -> u8 {
+        let Some(view) = &self.view else { return 0 };
+        let replicas = view.replicas_on(task.route());
+        let reachable =
+            replicas.serving.iter().filter(|owner| **owner == view.me || view.alive.contains(owner)).count();
+        task.required_quorum.nodes.min(replicas.majority()).min(reachable as u8)
     }
 
     /// Returns the quorum of a forwarded write if this node counts the acknowledgements itself. That saves two

@@ -40,7 +40,10 @@ impl Core {
             txn.check_budget(call.map_or(0, |call| call.len() as u64 / CALL_BYTES_PER_RECORD))?;
             p.write_into(txn, (&request.key, write), &*procedures, &mut pending)
         });
-        let delta = self.bundles.delta.insert(pending.delta.take().expect("a write keeps its packer"));
+        let delta = pending.delta.take().expect("a write keeps its packer");
+        // Its quorum must not shrink, which only the ordinary path can express.
+        let is_unrecorded = delta.dots.is_some_and(|(first, _)| self.has_unrecorded_removal(partition, &first));
+        let delta = self.bundles.delta.insert(delta);
         let outcome = Outcome {
             changed: pending.outcome.changed,
             number: pending.outcome.number,
@@ -49,7 +52,7 @@ impl Core {
         };
         let timeout_ms = request.timeout_ms.map_or(self.settings.timeout_ms, u64::from);
         let failure = match (executed, delta.dots) {
-            (Ok(()), Some(dots)) if delta.changes.len() + outcome.said.len() <= MAX_ITEM_BYTES => {
+            (Ok(()), Some(dots)) if !is_unrecorded && delta.changes.len() + outcome.said.len() <= MAX_ITEM_BYTES => {
                 return self.replicate_fast(step, (caller, plan), (partition, timeout_ms), outcome, dots);
             }
             (Ok(()), dots) => {
