@@ -200,8 +200,7 @@ fn every_command_with_a_key_has_a_row() {
     let has_key = |command: &&&command::Command| command.keys != KeySpec::Fixed(0, 0, 0) && command.group != "pubsub";
     let lacking: Vec<_> =
         commands.iter().filter(has_key).map(|command| command.name).filter(|name| !with_rows.contains(name)).collect();
-    // It repeats the read of `DOT.GET` in a task of its own, which needs real workers.
-    assert_eq!(lacking, ["DOT.POLL"]);
+    assert!(lacking.is_empty(), "{lacking:?}");
 }
 
 #[test]

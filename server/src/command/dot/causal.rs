@@ -1,17 +1,16 @@
 //! The commands that read and resolve siblings with causal contexts: `DOT.GET`, `DOT.SET`, `DOT.RESOLVE` and others.
 
+mod poll;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use crdt::reading;
 use crdt::rules::Ttls;
 use replica::{
-    Answer, ByteString, CellId, CellKind, CellState, Exposure, Found, Keys, Namespace, Observed, Operation, Read, Write,
+    Answer, ByteString, CellId, CellKind, Exposure, Found, Keys, Namespace, Observed, Operation, Read, Write,
 };
-use tokio::time::Instant;
 
 use crate::acl::Access;
-use crate::command::data::blocking::{POLL_INTERVAL, pause, rerouted};
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
@@ -23,13 +22,11 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator, on_keys};
 use crate::keyspace::merge_report::{dot_name, type_name};
-use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, refusal};
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::session_clock::Seen;
 use crate::request::values::of_kind;
 use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
@@ -85,7 +82,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         ONE_KEY,
         "dot",
         "key context ms [FIELD f | MEMBER m]: waits for a change that the context does not cover.",
-        poll,
+        poll::poll,
     ),
     on_connection(
         "DOT.CONFLICTS",
@@ -455,64 +452,6 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
 
 fn nothing_to_resolve() -> Reply {
     Reply::error("ERR no such key: there is nothing to resolve")
-}
-
-/// Waits until the cell has a sibling that the context does not cover, or is removed, then replies as `DOT.GET` does.
-/// Replies nil on timeout.
-fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let cell = match options(arguments, 4, node).and_then(Options::only_cell) {
-        Ok(cell) => cell,
-        Err(refused) => return refused.into(),
-    };
-    let key = arguments.get(1).to_vec();
-    let observed =
-        match check_name(node, &key).and_then(|()| unseal_member(arguments, session.database, cell.clone(), node)) {
-            Ok((_, observed)) => observed,
-            Err(refused) => return refused.into(),
-        };
-    let ms = parse_integer(arguments.get(3)).filter(|ms| (0..=86_400_000).contains(ms));
-    let Some(ms) = ms else {
-        return Reply::error("ERR DOT.POLL takes a timeout of 0 (no limit) to 86400000 milliseconds").into();
-    };
-    let deadline = match session.has_connection() {
-        true => (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64)),
-        // Without a connection the command does not block.
-        false => Some(Instant::now()),
-    };
-    let probe = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
-    let node = Arc::clone(node);
-    let session_clock = session.seen.clone();
-    let (client, database) = (session.id, session.database);
-    Step::Wait(Box::pin(async move {
-        let waiting = node.waiting_clients.enter(std::slice::from_ref(&probe.key), client, None);
-        let footprint = Footprint::Keys(vec![probe.key.clone()]);
-        loop {
-            let pass = match node.pass(&footprint, None).await {
-                Ok(pass) => pass,
-                Err(refused) => return refused,
-            };
-            let read = rerouted(&probe, &node);
-            // The context says nothing of the dots in another partition.
-            let has_moved = read.partition != probe.partition;
-            let found = match Seen::ask(session_clock.as_ref(), &node, read).await {
-                Answer::Found(found) => found,
-                other => return refusal(&other, &node),
-            };
-            let has_new_dot =
-                |state: &CellState| state.live.dots().any(|dot| has_moved || !observed.context.contains(dot));
-            let target = cell_for_type(cell.clone(), &found);
-            if found.cell(&target).is_some_and(has_new_dot) {
-                return siblings_reply(&found, &node.slots.token_name(database, &key), &target, &node);
-            }
-            if !observed.context.is_empty() && found.cell(&target).is_none_or(|state| state.live.is_empty()) {
-                return answer(Reply::Null, Vec::new());
-            }
-            drop(pass);
-            if let Some(reply) = pause(&waiting, deadline, POLL_INTERVAL, Reply::Null).await {
-                return reply;
-            }
-        }
-    }))
 }
 
 fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
