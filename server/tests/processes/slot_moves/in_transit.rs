@@ -40,7 +40,12 @@ fn counts_scans_scripts_and_feeds_are_right_and_do_not_wait_for_the_end() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let mut client = nodes[2].client();
-    fill(&mut client, KEYS - 2);
+    fill(&mut client, KEYS - 3);
+    // The batches of one key move one after the other. So these 300 keep the move going for long, and cost a scan nothing.
+    let element = "v".repeat(50_000);
+    for _ in 0..300 {
+        client.call(&["RPUSH", "k:ballast", &element]);
+    }
     client.run_all("MSET {k:x}a 1 {k:x}b 0; DOT.BUCKET SET k:123 FEED 1h");
     client.until("DOT.CHANGES k:123 -", |page| page.contains("k:1234"));
     for (round, change) in ["GATHER PREFIX k:", "SPREAD ALL"].into_iter().enumerate() {
