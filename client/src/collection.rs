@@ -73,7 +73,7 @@ impl Collection {
         is_listed.then(|| Ok(self.load(key)?.with(|copy| copy.device.to_json()))).transpose()
     }
 
-    /// Creates a document under a random key, and returns that once it is on this device's disk. `change` may run twice.
+    /// Creates a document under a random key, and returns that once it is on this device's disk.
     ///
     /// # Errors
     /// If `change` or the disk fails.
@@ -85,7 +85,7 @@ impl Collection {
         getrandom::fill(&mut random).map_err(|why| CollectionError::Open(io::Error::from(why).into()))?;
         let key = self.listing.prefix.clone() + &crate::hex(&random);
         let document = self.load(&key)?.handle::<Json>().map_err(CollectionError::Open)?;
-        document.initialize(change).map_err(CollectionError::Edit)?;
+        document.create(change).map_err(CollectionError::Edit)?;
         self.upload(&key);
         Ok(key)
     }

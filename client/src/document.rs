@@ -257,6 +257,14 @@ impl<C: Content + 'static> Document<C> {
         Ok(self.change(|device| device.initialize(change))?)
     }
 
+    /// Writes the first values of a new document, as [`Device::create`] does.
+    pub(crate) fn create(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<(), EditError>,
+    ) -> Result<(), DeviceError> {
+        self.change(|device| device.create(|place| change(place).map_err(DeviceError::from)))
+    }
+
     /// Returns the number of this device's edits that no node has confirmed. After a crash it may be too high until a node
     /// answers.
     #[must_use]

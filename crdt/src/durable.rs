@@ -314,12 +314,17 @@ where
         Ok(())
     }
 
-    /// Merges and stores a whole state, such as one that was [saved](State::save).
+    /// Merges and stores a whole state, such as one that was [saved](State::save). One that has nothing new is not stored,
+    /// and not sent to peers.
     ///
     /// # Errors
     /// Those of [`Self::apply`].
     pub fn merge(&mut self, other: &State<S>) -> Result<(), Error<A>> {
-        self.apply(&other.to_delta())
+        let delta = other.to_delta();
+        if self.state().includes(other) {
+            return self.check(&delta, false);
+        }
+        self.apply(&delta)
     }
 
     /// Drops the bookkeeping of removals that every replica has seen, here and, with the next sync, at the others. See

@@ -82,7 +82,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
   /** Creates a document under a random key, and resolves to that once it is stored on this device. */
   async create(initial: Initial<T>): Promise<string> {
     const key = this.prefix + [...crypto.getRandomValues(new Uint8Array(12))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-    await this.#with(key, (document) => document.initialize(initial as Initial));
+    await this.#with(key, (document) => document.create(initial as Initial));
     return key;
   }
 

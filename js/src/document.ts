@@ -50,6 +50,11 @@ const SAVE_MS = 1_000;
 
 const CURSOR = /^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
+/** Returns the JSON of the steps that write these values. */
+function stepsOf(values: Initial): string {
+  return record((typeof values === "function" ? values : (draft: Draft) => draft.set([], values as JsonInput)) as (draft: Draft) => void);
+}
+
 /** The ids of documents in the module. That of a closed document is used again. */
 let lastId = 0;
 const freeIds: number[] = [];
@@ -197,8 +202,12 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   initialize(initial: Initial<T>): Promise<boolean> {
     // Waiting for a turn would hold back later edits, whose indexes would become stale.
     if (this.#isCurrent && !this.#call<boolean>("isEmpty").result) return Promise.resolve(false);
-    const change = (typeof initial === "function" ? initial : (draft: Draft) => draft.set([], initial as JsonInput)) as (draft: Draft) => void;
-    return this.#inOrder(() => this.#announce(this.#call<boolean>("initialize", record(change))));
+    return this.#inOrder(() => this.#announce(this.#call<boolean>("initialize", stepsOf(initial as Initial))));
+  }
+
+  /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
+  create(values: Initial<T>): Promise<void> {
+    return this.#inOrder(() => void this.#announce(this.#call("create", stepsOf(values as Initial))));
   }
 
   /** Reverts the latest edit or group made through this object, and resolves to whether there was one. Others' edits stay. */

@@ -90,6 +90,24 @@ test("creations, edits and deletions reach another device live, also from offlin
   assert.deepEqual([his.keys, await bob.unsent()], [[], new Map()]);
 });
 
+test("a created document wins against the initial values of another device", async () => {
+  const [[notes], [, phone]] = [await open("c:{i}"), await open("c:{none}", { online: false })];
+  // Among initial values a hash would choose the winner, so one document is not enough.
+  const opened = [];
+  for (let number = 0; number < 12; number += 1) {
+    const key = await notes.create({ title: number, lines: [number] });
+    const note = await phone.document(key, { initial: { title: "Untitled", lines: [] } });
+    await note.edit((draft) => draft.set(["read"], true));
+    opened.push(note);
+  }
+  await notes.synced();
+  phone.setOnline(true);
+  for (const [number, note] of opened.entries()) {
+    await note.synced();
+    assert.deepEqual(note.value, { title: number, lines: [number], read: true });
+  }
+});
+
 test("a change that was reported while its document was open is fetched after that is closed", async () => {
   await command("JSON.SET", "c:{c}1", "$", "1");
   let isDeaf = false;

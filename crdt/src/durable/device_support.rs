@@ -27,6 +27,10 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         &self.history
     }
 
+    pub(crate) fn clear_undo_history(&mut self) {
+        self.undo = UndoStack::new(self.options.undo_steps);
+    }
+
     pub(crate) fn defer_edits(&mut self, is_needed: fn(&S) -> bool) {
         self.deferral.get_or_insert(Deferral { last_dot: 0, replaced: Vec::new(), is_needed });
     }

@@ -19,6 +19,10 @@ use crate::hub::note::Note;
 use crate::hub::problem::Problem;
 use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
+/// The life of a document that was deleted before any node heard of it. No creation has this name, so a node answers that
+/// the document is deleted, whatever the key holds.
+const UNSENT_LIFE: &[u8] = &[];
+
 /// The sync state of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -205,6 +209,20 @@ impl<T: Storage, C: Content> Device<T, C> {
         self.editable()?.try_edit(|place| C::edit(place, change))
     }
 
+    /// Writes the first values of a new document. That is an edit, so it wins against the [initial values](Self::initialize)
+    /// of any device. No undo goes back before it.
+    ///
+    /// # Errors
+    /// Those of [`Self::try_edit`].
+    pub fn create<E: From<Error<ActorId>> + From<DeviceError>>(
+        &mut self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.try_edit(change)?;
+        self.durable.clear_undo_history();
+        Ok(())
+    }
+
     /// Gives a device that has never held anything its initial values, as [`Durable::initialize`] does. If the document turns
     /// out to have others' edits and not these values, they are dropped again, unless this device has edited since.
     ///
@@ -262,12 +280,16 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Deletes the document, and disconnects. The copy is empty and refuses edits at once. The deletion counts as one
     /// [unsent](Self::unsent) edit until a node confirms it, and then the status is [`Status::Deleted`].
     ///
-    /// It removes the document that this device has synced with, and not one that was created under the key since.
+    /// It removes the document that this device has synced with, and not one that was created under the key since. A copy
+    /// that has edits and has never synced is a document of its own, so nothing else is removed with it.
     ///
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn delete(&mut self) -> Result<(), DeviceError> {
-        let Note { is_deleted, lives, .. } = self.note.clone();
+        let Note { is_deleted, mut lives, .. } = self.note.clone();
+        if lives.is_empty() && self.has_edits() {
+            lives.insert(UNSENT_LIFE.to_vec());
+        }
         self.clear(Note { is_deleted, is_deleting: !is_deleted, lives, ..Note::default() })
     }
 

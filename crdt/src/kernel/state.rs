@@ -6,7 +6,7 @@ use causal::{CausalContext, Causality, DoubleSpentDot, Hlc};
 
 use crate::DotStore;
 use crate::kernel::store::Removal;
-use crate::kernel::twins::{Retired, acquit, suspects};
+use crate::kernel::twins::{Retired, acquit, held, suspects};
 
 /// The whole state of an object: its live dots and its causal context. It dereferences to the type, as in
 /// `state.contains(..)`.
@@ -146,6 +146,11 @@ impl<S: DotStore> State<S> {
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         Causality::from_inclusions(self.within(other), other.within(self))
+    }
+
+    /// Returns whether merging another state would change nothing, not even by its compactions.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.within(self) && held(&other.store).covers(&held(&self.store).intersection(&other.context))
     }
 
     fn within(&self, other: &Self) -> bool {

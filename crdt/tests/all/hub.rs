@@ -438,6 +438,15 @@ fn twins_of_one_actor_both_keep_their_edits() {
 }
 
 #[test]
+fn creation_cannot_be_undone() {
+    let mut phone = device(1);
+    phone.create(|doc| doc.key("title").set("Milk").map_err(crdt::hub::DeviceError::from)).unwrap();
+    phone.edit(|doc| doc.key("done").set(true)).unwrap();
+    assert_eq!([phone.undo(), phone.undo()], [Ok(true), Ok(false)]);
+    assert_eq!(phone.to_value(), json!({"title": "Milk"}));
+}
+
+#[test]
 fn unsent_edits_are_counted_across_restarts() {
     let storage = Memory::default();
     let mut phone = device_in(storage.clone(), 1);

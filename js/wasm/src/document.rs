@@ -141,6 +141,7 @@ impl Document {
             "follow" => return Ok(device.follow(bytes).into()),
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
             "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
+            "create" => device.create(|root| edit(argument, root))?,
             "isEmpty" => return Ok(device.is_bottom().into()),
             "unsent" => return Ok(device.unsent().into()),
             "subscribe" => self.changes = Some(device.subscribe()),

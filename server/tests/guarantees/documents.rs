@@ -160,6 +160,23 @@ fn offline_edit_of_a_text_keeps_its_place_through_a_compaction() {
 }
 
 #[test]
+fn deletion_of_a_copy_that_has_never_synced_spares_the_documents_of_others() {
+    for (is_created_later, has_initial_values) in [(false, false), (true, false), (true, true)] {
+        let mut cluster = Cluster::new(&[0; 3], 1);
+        let mut phone = Phone::open(Memory::default(), if has_initial_values { 2 } else { 1 });
+        phone.device.edit(|doc| doc.key("text").set("oops")).unwrap();
+        phone.device.delete().unwrap();
+        if is_created_later {
+            cluster.run(0, "JSON.SET k $ 1");
+        }
+        let mut restarted = Phone::open(phone.storage, 3);
+        restarted.sync(&mut cluster, 0);
+        assert_eq!((restarted.device.status(), restarted.device.unsent()), (Status::Deleted, 0));
+        assert_eq!(value(&mut cluster, 0), if is_created_later { json!(1) } else { Value::Null });
+    }
+}
+
+#[test]
 fn sum_is_set_if_the_increments_together_exceed_64_bits() {
     let mut cluster = Cluster::new(&[0; 3], 1);
     cluster.run(0, &format!("JSON.SET k $ {}", i64::MIN));

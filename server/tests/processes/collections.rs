@@ -82,6 +82,30 @@ fn documents_are_created_and_deleted_offline_and_a_deletion_spares_a_later_docum
 
 #[test]
 #[ignore = "long: needs an optimized server"]
+fn created_document_wins_against_the_initial_values_of_another_device() {
+    let data = tempfile::tempdir().unwrap();
+    let node = with_feed("1h", &[]);
+    let (_laptop, notes) = open(&data.path().join("laptop"), Options::new([url(&node)]), "n:");
+    let (phone, _) = open(&data.path().join("phone"), Options::new([url(&node)]).offline(), "n:");
+    // Among initial values a hash would choose the winner, so one document is not enough.
+    let mut opened = Vec::new();
+    for number in 0..12 {
+        let key = notes.create(|note| note.set(json!({"title": number, "lines": [number]}))).unwrap();
+        let note = phone.document(&key).unwrap();
+        note.initialize(|note| note.set(json!({"title": "Untitled", "lines": []}))).unwrap();
+        note.edit(|note| note.key("read").set(true)).unwrap();
+        opened.push(note);
+    }
+    notes.wait_synced(TIMEOUT).unwrap();
+    phone.set_online(true);
+    for (number, note) in opened.iter().enumerate() {
+        note.wait_synced(TIMEOUT).unwrap();
+        assert_eq!(note.value(), json!({"title": number, "lines": [number], "read": true}));
+    }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
 fn device_that_was_away_for_longer_than_the_retention_finds_what_was_deleted() {
     let (data, node) = (tempfile::tempdir().unwrap(), with_feed("1s", &[]));
     let mut redis = node.client();

@@ -44,6 +44,25 @@ fn keystroke_in_a_large_text_syncs_in_one_small_round_trip_after_restart_and_rel
 }
 
 #[test]
+fn merged_state_is_sent_on_only_if_it_has_a_write_a_removal_or_a_compaction() {
+    let [mut a, mut b, mut file] = [1, 2, 3].map(replica::<Text>);
+    file.edit(|text| text.push("hello")).unwrap();
+    let mut bytes_after_merge = |file: &crdt::State<Text>| {
+        a.merge(file).unwrap();
+        assert_eq!(a.state(), file);
+        let sent = measure(&mut a, &mut b).1;
+        sent - measure(&mut a, &mut b).1.min(sent)
+    };
+    assert!(bytes_after_merge(file.state()) > 0);
+    assert_eq!(bytes_after_merge(file.state()), 0);
+    file.edit(|text| text.remove(0..5)).unwrap();
+    assert!(bytes_after_merge(file.state()) > 0);
+    file.compact(&[]).unwrap();
+    assert!(bytes_after_merge(file.state()) > 0);
+    assert_eq!(bytes_after_merge(file.state()), 0);
+}
+
+#[test]
 fn ring_of_replicas_converges_over_fragmented_and_interrupted_streams() {
     for seed in seeds::range(60) {
         let mut random = fastrand::Rng::with_seed(seed);
