@@ -16,6 +16,7 @@
 
 mod by_field;
 pub(crate) mod change;
+pub(crate) mod defaults;
 pub(crate) mod frame;
 pub(crate) mod item;
 pub(crate) mod lattice;
@@ -137,6 +138,19 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
         if !effect.into_iter().all(Self::is_bottom) {
             to.push(ChangeKind::Value);
         }
+    }
+
+    /// Visits the places of default values, each with the same place of the stored object: under the dots of these
+    /// defaults, and under those that 0.3.0 gave them.
+    #[doc(hidden)]
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut defaults::Defaults<'_, Self::Actor>) {
+        walk.leaf(self, stored);
+    }
+
+    /// Returns whether an actor may have written to the empty object. A device that rebases has not.
+    #[doc(hidden)]
+    fn may_begin_with(&self, _actor: &Self::Actor) -> bool {
+        true
     }
 
     /// Adds the store to the last event, as one of its values.

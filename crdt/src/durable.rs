@@ -1,5 +1,6 @@
 //! [`Durable`], the replica for apps: it has its own identity and storage, and syncs.
 
+mod defaults;
 #[cfg(feature = "hub")]
 mod device_support;
 mod log;
@@ -12,15 +13,17 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::mpsc::Receiver;
 
-use causal::{ActorId, Hlc, Lease, Leased, Minter};
+use causal::{ActorId, Lease, Leased, Minter};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::change::{ChangeEvent, Changes};
+use crate::durable::defaults::{Overlay, draft};
 use crate::durable::log::{Contents, Log, Record};
 use crate::durable::options::{OpenError, Options};
 use crate::durable::storage::{Directory, Storage};
 use crate::durable::subscribers::Subscribers;
 use crate::kernel::runs::overlap;
+use crate::kernel::stable::Keep;
 use crate::kernel::undo::{Direction, UndoStack};
 use crate::sync::Syncable;
 use crate::sync::history::{History, Step, Update, Version};
@@ -55,6 +58,9 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     dropped_bytes: usize,
     /// Set if edits are queued like other records.
     deferral: Option<Deferral<S>>,
+    defaults: Option<Overlay<S>>,
+    /// Whether it repairs what it merges. A device leaves most of that to its node.
+    repairs: bool,
 }
 
 /// The parts of the state before the deferred edits that a rebase of them needs.
@@ -137,8 +143,21 @@ where
         let minter = minter(id, &state);
         let replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
         let (undo, subscribers) = (UndoStack::new(options.undo_steps), Subscribers::default());
-        let mut durable =
-            Self { replica, id, history, log, options, undo, group: None, subscribers, dropped_bytes, deferral: None };
+        let (group, deferral, defaults, repairs) = (None, None, None, true);
+        let mut durable = Self {
+            replica,
+            id,
+            history,
+            log,
+            options,
+            undo,
+            group,
+            subscribers,
+            dropped_bytes,
+            deferral,
+            defaults,
+            repairs,
+        };
         if is_new {
             // It is stored with the next write, so a replica on a full disk can still be read.
             durable.log.add(&Record::<A>::Actor(id));
@@ -152,7 +171,8 @@ where
         self.replica.actor()
     }
 
-    /// Returns the whole state, for example to [save](State::save) it or for its [digest](State::digest).
+    /// Returns the whole state, for example to [save](State::save) it or for its [digest](State::digest). It has only those
+    /// [defaults](Self::initialize) that an edit has stored.
     #[must_use]
     pub fn state(&self) -> &State<S> {
         self.replica.state()
@@ -183,8 +203,9 @@ where
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
         let (wall_ms, group) = (self.wall_ms(), self.group.take());
-        let (delta, result) = self.replica.prepare(wall_ms, change)?;
-        match (self.commit(delta, wall_ms)?, group) {
+        let shown = self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref());
+        let (delta, result) = self.replica.prepare_on(shown, wall_ms, change)?;
+        match (self.commit(delta, true, wall_ms)?, group) {
             (Some(effect), Some(name)) => self.undo.record_in_group(name, wall_ms, effect),
             (Some(effect), None) => self.undo.record(None, effect),
             (None, _) => {}
@@ -210,10 +231,11 @@ where
         self
     }
 
-    /// Gives a replica that has never held anything its initial values, and returns whether it did.
+    /// Supplies the app's default values, and returns whether the replica has never held anything. Call it at each start.
     ///
-    /// They lose against every edit. Replicas that make the same `change` write the same dots, so the values are not doubled
-    /// and do not come back after a removal. `change` runs twice, and cannot be undone.
+    /// A default shows where nothing has been written, and loses against every edit. Supplying it is no write: the defaults
+    /// that show are stored with the replica's next edit. Each counts once, and stays removed, whatever defaults other
+    /// replicas or other versions of the app have. `change` runs on an empty object, and cannot be undone.
     ///
     /// ```
     /// use crdt::prelude::*;
@@ -232,32 +254,64 @@ where
         &mut self,
         change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
-        self.initialize_as(change, |_, delta| ActorId(xxh3_64(delta)))
+        self.initialize_as(change, |delta| ActorId(xxh3_64(delta)), |_, _| {})
     }
 
-    /// Like [`Self::initialize`]. `actor_for` gets the bytes of the change.
+    /// Like [`Self::initialize`]. `legacy_actor` derives the actor of 0.3.0 from the bytes of the change. A store that is
+    /// written by hand still gets its defaults as one edit of that actor, and `before_storing` is called first.
     pub(crate) fn initialize_as<E: From<Error<A>>>(
         &mut self,
         change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
-        actor_for: impl FnOnce(&mut Self, &[u8]) -> ActorId,
+        legacy_actor: impl FnOnce(&[u8]) -> ActorId,
+        before_storing: impl FnOnce(&mut Self, &[u8]),
     ) -> Result<bool, E> {
-        let as_actor = |id| {
-            let mut replica = Replica::<S>::new(minter::<S>(id, &State::new()));
-            replica.begin(Hlc(0));
-            let (touched, done) = replica.draft(&change);
-            done.map(|()| replica.drafted(touched))
-        };
-        let first = if self.history.version.is_empty() { as_actor(ActorId(0))? } else { Delta::default() };
+        let is_new = self.history.version.is_empty();
+        let first = if is_new && self.defaults.is_some() { Delta::default() } else { draft(ActorId(0), &change)? };
         if first.is_empty() {
             return Ok(false);
         }
-        let id = actor_for(self, &first.to_bytes());
-        let delta = as_actor(id)?;
-        let change = self.history.next(&id.into(), 0, delta.to_bytes());
-        self.flush(Some(&Record::Change(&change)), 0)?;
-        self.history.record(Step::Change(change));
-        self.take(&delta);
-        Ok(true)
+        let bytes = first.to_bytes();
+        let id = legacy_actor(&bytes);
+        if let Some(mut overlay) = Overlay::new(&first, id.into()) {
+            overlay.shown = self.defaults.take().and_then(|old| old.shown);
+            self.defaults = Some(overlay);
+            self.update_defaults();
+        } else if is_new {
+            before_storing(self, &bytes);
+            let delta = draft(id, &change)?;
+            let change = self.history.next(&id.into(), 0, delta.to_bytes());
+            self.flush(Some(&Record::Change(&change)), 0)?;
+            self.history.record(Step::Change(change));
+            self.take(&delta);
+        }
+        Ok(is_new)
+    }
+
+    /// Shows the defaults that the stored state lacks now.
+    fn update_defaults(&mut self) {
+        let Self { defaults, replica, history, .. } = self;
+        if defaults.as_mut().is_some_and(|it| it.update(replica.state(), &history.version))
+            && !self.subscribers.is_empty()
+        {
+            self.subscribers.send(Changes::of_replacement(&**self, false));
+        }
+    }
+
+    /// Stores the edits that complete the merges since the last call. They cannot be undone.
+    pub(crate) fn repair(&mut self) -> Result<(), Error<A>> {
+        if let Some(defaults) = self.defaults.as_ref().filter(|it| it.shown.is_some())
+            && defaults.is_repair(self.replica.state())
+        {
+            let wall_ms = self.wall_ms();
+            self.store_with_defaults(&Delta::default(), wall_ms)?;
+            self.update_defaults();
+        }
+        for steps in 0.. {
+            let wall_ms = if self.replica.findings.is_due { self.wall_ms() } else { break };
+            let Some(delta) = self.replica.prepare_repair(wall_ms, steps)? else { break };
+            self.commit(delta, false, wall_ms)?;
+        }
+        Ok(())
     }
 
     /// Returns the time of an edit.
@@ -311,7 +365,7 @@ where
             self.store_own(delta, wall_ms)?;
             self.take(delta);
         }
-        Ok(())
+        self.repair()
     }
 
     /// Merges and stores a whole state, such as one that was [saved](State::save). One that has nothing new is not stored,
@@ -324,6 +378,9 @@ where
         if self.state().includes(other) {
             return self.check(&delta, false);
         }
+        self.check(&delta, false)?;
+        // Unlike a delta, a whole state tells which of the dots that it lacks were removed there.
+        self.replica.observe_state(other);
         self.apply(&delta)
     }
 
@@ -335,7 +392,8 @@ where
     /// # Errors
     /// [`Error::Behind`] if another replica has writes that this one lacks, or [`Error::Records`].
     pub fn compact(&mut self, others: &[Digest<S>]) -> Result<(), Error<A>> {
-        let (garbage, erasure) = (self.state().compaction(others)?, self.state().erasure(others)?);
+        self.repair()?;
+        let (garbage, erasure) = (self.state().compaction(others, Keep::Conflicts)?, self.state().erasure(others)?);
         // The last compaction may be all that the history holds.
         if !garbage.is_empty() || self.history.recent.back().is_some_and(|last| last.delta != erasure.to_bytes()) {
             let before = self.history.version.clone();
@@ -359,18 +417,35 @@ where
 
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
         let wall_ms = self.wall_ms();
-        let delta = self.undo.prepare(direction, &mut self.replica, wall_ms)?;
-        let effect = self.commit(delta.unwrap_or_default(), wall_ms)?;
-        Ok(effect.map(|effect| self.undo.record(Some(direction), effect)).is_some())
+        let delta = self.undo.prepare(direction, &mut self.replica, wall_ms)?.unwrap_or_default();
+        // The reversal of a move is a move, whose source may hold others' edits.
+        self.replica.observe(&delta);
+        let effect = self.commit(delta, false, wall_ms)?;
+        let is_done = effect.map(|effect| self.undo.record(Some(direction), effect)).is_some();
+        if is_done { self.repair().map(|()| true) } else { Ok(false) }
     }
 
-    /// Stores and merges the delta of an edit. Returns what it has added and removed, unless it is empty.
-    fn commit(&mut self, delta: Delta<S>, wall_ms: u64) -> Result<Option<[S; 2]>, Error<A>> {
+    /// Stores a delta in one change with the defaults that show, and merges those.
+    fn store_with_defaults(&mut self, delta: &Delta<S>, wall_ms: u64) -> Result<(), Error<A>> {
+        let Some(defaults) = self.defaults.as_ref().filter(|it| !it.pending.is_empty()) else {
+            return self.store_own(delta, wall_ms);
+        };
+        let mut both = defaults.pending.clone();
+        both.group(delta)?;
+        self.store_own(&both, wall_ms)?;
+        self.defaults.iter_mut().for_each(|defaults| self.replica.state_mut().take(&defaults.reset()));
+        Ok(())
+    }
+
+    /// Stores and merges the delta of an edit, which was made on the defaults or on the stored state alone. Returns what it has
+    /// added and removed, unless it is empty.
+    fn commit(&mut self, delta: Delta<S>, has_defaults: bool, wall_ms: u64) -> Result<Option<[S; 2]>, Error<A>> {
         if delta.is_empty() {
             return Ok(None);
         }
-        self.store_own(&delta, wall_ms)?;
-        let effect = if self.subscribers.is_empty() {
+        if has_defaults { self.store_with_defaults(&delta, wall_ms) } else { self.store_own(&delta, wall_ms) }?;
+        let is_shown_apart = self.show_apart(&delta, true);
+        let effect = if self.subscribers.is_empty() || is_shown_apart {
             // All live dots of an edit are new, so for an undo the delta stands for what it has added.
             let replaces = delta.context().runs().any(|(actor, run)| overlap(self.state().context(), actor, run).1);
             let removed = if replaces { self.state().removed_by(&delta, false) } else { S::default() };
@@ -385,6 +460,7 @@ where
         if let Some(deferral) = self.deferral.as_mut().filter(|deferral| (deferral.is_needed)(&effect[1])) {
             deferral.replaced.push(effect[1].clone());
         }
+        self.update_defaults();
         Ok(Some(effect))
     }
 
@@ -428,13 +504,24 @@ where
 
     /// Merges a checked delta from elsewhere.
     fn take(&mut self, delta: &Delta<S>) {
-        let effect = (!self.subscribers.is_empty()).then(|| self.state().effect(delta));
+        let has_events = !self.show_apart(delta, false) && !self.subscribers.is_empty();
+        let effect = has_events.then(|| self.state().effect(delta));
         self.replica.take_checked(delta);
         effect.iter().for_each(|effect| self.publish(effect, false));
+        self.update_defaults();
+    }
+
+    /// Merges a delta into the state with defaults and sends its events, if that state is apart from the stored one.
+    fn show_apart(&mut self, delta: &Delta<S>, is_local: bool) -> bool {
+        let Some(shown) = self.defaults.as_mut().and_then(|defaults| defaults.shown.as_mut()) else { return false };
+        let effect = (!self.subscribers.is_empty()).then(|| shown.effect(delta));
+        shown.take(delta);
+        effect.iter().for_each(|effect| self.publish(effect, is_local));
+        true
     }
 
     fn publish(&mut self, effect: &[S; 2], is_local: bool) {
-        self.subscribers.send(Changes::of(&*self.replica, effect, is_local));
+        self.subscribers.send(Changes::of(&**self, effect, is_local));
     }
 }
 
@@ -447,6 +534,9 @@ where
     type Store = S;
 
     fn history(&mut self) -> Result<&History<A>, Error<A>> {
+        if self.repairs {
+            self.repair()?;
+        }
         if self.log.has_pending() {
             let wall_ms = (self.options.clock)();
             self.flush(None, wall_ms)?;
@@ -497,12 +587,12 @@ impl<S: StoreBytes, T> Deref for Durable<S, T> {
     type Target = S;
 
     fn deref(&self) -> &S {
-        &self.replica
+        self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref()).unwrap_or(&self.replica)
     }
 }
 
 impl<S: StoreBytes + fmt::Debug, T> fmt::Debug for Durable<S, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Durable").field("actor", &self.id).field("object", &*self.replica).finish_non_exhaustive()
+        f.debug_struct("Durable").field("actor", &self.id).field("object", &**self).finish_non_exhaustive()
     }
 }

@@ -6,6 +6,8 @@ pub(crate) mod edit;
 pub(crate) mod lattice;
 #[cfg(feature = "hub")]
 pub(crate) mod rebase;
+pub(crate) mod renaming;
+pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod runs;
 pub(crate) mod session;

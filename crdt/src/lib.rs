@@ -169,11 +169,11 @@ pub use types::flag::{DwFlag, EwFlag};
 pub use types::hll::Hll;
 #[cfg(feature = "json")]
 #[doc(hidden)]
-pub use types::json::Json;
+pub use types::json::{Conflict, ConflictKind, Json};
 #[doc(hidden)]
 pub use types::lattice::{BoundedCounter, GCounter, GSet, Owner, PnCounter};
 #[doc(hidden)]
-pub use types::list::List;
+pub use types::list::{List, conflicts::RemovedElement};
 #[doc(hidden)]
 pub use types::log::{Cursor, Log};
 #[doc(hidden)]
@@ -198,7 +198,7 @@ pub mod data {
     pub use crate::sequence::{seq::Seq, text::Text};
     #[cfg(feature = "json")]
     #[doc(inline)]
-    pub use crate::types::json::Json;
+    pub use crate::types::json::{Conflict, ConflictKind, Json};
     #[doc(inline)]
     pub use crate::types::{
         boxed::Boxed,
@@ -207,7 +207,7 @@ pub mod data {
         flag::{DwFlag, EwFlag},
         hll::Hll,
         lattice::{BoundedCounter, GCounter, GSet, Owner, PnCounter},
-        list::List,
+        list::{List, conflicts::RemovedElement},
         log::{Cursor, Log},
         map::{AwMap, keyed::Map},
         register::{LwwRegister, MaxRegister, MinRegister, MvRegister},
@@ -307,7 +307,10 @@ pub use crdt_derive::Crdt;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bytes::change::Changes;
+    pub use crate::bytes::defaults::Defaults;
     pub use crate::bytes::{read_record, unload_whole};
+    pub use crate::kernel::renaming::Renaming;
+    pub use crate::kernel::repair::{Findings, Merge};
     pub use crate::kernel::runs::VisitRun;
     pub use crate::kernel::stable::Cut;
     pub use crate::kernel::store::Removal;

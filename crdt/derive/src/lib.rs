@@ -130,12 +130,13 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let idents: Vec<&Ident> = known.iter().map(|field| field.ident).collect();
     let types: Vec<&Type> = known.iter().map(|field| field.ty).collect();
     let names = known.iter().map(|field| &field.name);
+    let labels = names.clone();
     let patterns = known.iter().map(|field| LitByteStr::new(field.name.as_bytes(), field.ident.span()));
     let shown = idents.iter().map(|ident| ident.unraw().to_string());
     let docs = idents.iter().map(|ident| format!("Descends into the field `{ident}`."));
     let doc = format!("The accessors of a [`{name}`] during an edit.");
     let copies = match plain.is_empty() {
-        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies removed_by);),
+        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies renamed removed_by);),
         false => quote!(
             fn part(&self, _: &::crdt::causal::CausalContext<#actor>) -> Self {
                 ::std::unreachable!()
@@ -175,6 +176,10 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
                     _ => from.unknown_field(),
                 })?;
                 ::std::result::Result::Ok(all)
+            }
+
+            fn each_default(&self, stored: [::std::option::Option<&Self>; 2], walk: &mut ::crdt::internal::Defaults<'_, #actor>) {
+                #(walk.field(#labels, &self.#idents, stored.map(|it| it.map(|it| &it.#idents)));)*
             }
 
             fn each_change(&self, effect: [&Self; 2], to: &mut ::crdt::internal::Changes) {

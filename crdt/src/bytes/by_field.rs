@@ -27,6 +27,7 @@ macro_rules! store_bytes {
             $crate::__bytes_by_field!(plain $title $($field: $store),+);
             $crate::__bytes_by_field!(tagged $($field)+);
             $crate::__bytes_by_field!(changes $($field)+);
+            $crate::__bytes_by_field!(defaults $($field)+);
         }
     };
 }
@@ -137,6 +138,24 @@ macro_rules! __bytes_by_field {
             let Self { $($field),+ } = &mut all;
             from.tuple(&mut [$(&mut |from| $crate::StoreBytes::read_tagged(from).map(|it| *$field = it)),+])?;
             ::std::result::Result::Ok(all)
+        }
+    };
+    (defaults $field:ident) => {
+        fn each_default(
+            &self,
+            stored: [::std::option::Option<&Self>; 2],
+            walk: &mut $crate::internal::Defaults<'_, Self::Actor>,
+        ) {
+            $crate::StoreBytes::each_default(&self.$field, stored.map(|it| it.map(|it| &it.$field)), walk);
+        }
+    };
+    (defaults $($field:ident)+) => {
+        fn each_default(
+            &self,
+            stored: [::std::option::Option<&Self>; 2],
+            walk: &mut $crate::internal::Defaults<'_, Self::Actor>,
+        ) {
+            $(walk.field(stringify!($field), &self.$field, stored.map(|it| it.map(|it| &it.$field)));)+
         }
     };
     (changes $field:ident) => {

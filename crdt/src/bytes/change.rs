@@ -147,6 +147,18 @@ pub enum PathSegment {
     Bytes(Vec<u8>),
     /// An element of a list.
     Index(usize),
+    /// The record in a JSON array whose id has this JSON text. Events never have it. See `PathSegment::id`.
+    Id(String),
+}
+
+#[cfg(feature = "json")]
+impl PathSegment {
+    /// Names the record in an array whose member `id`, `_id`, `uuid` or `key` has this value. Unlike an index, it names the
+    /// same record whatever is inserted or removed.
+    #[must_use]
+    pub fn id(id: impl Into<serde_json::Value>) -> Self {
+        Self::Id(id.into().to_string())
+    }
 }
 
 /// The kind of a [`ChangeEvent`].
@@ -194,7 +206,7 @@ pub struct TextOffset {
 impl fmt::Display for PathSegment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Name(name) => name.fmt(f),
+            Self::Name(name) | Self::Id(name) => name.fmt(f),
             Self::Integer(number) => number.fmt(f),
             Self::Bytes(bytes) => bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}")),
             Self::Index(index) => index.fmt(f),
@@ -219,7 +231,6 @@ impl Changes {
     }
 
     /// Returns the event for an object that was replaced.
-    #[cfg(feature = "hub")]
     pub(crate) fn of_replacement<S: StoreBytes>(store: &S, is_local: bool) -> Vec<ChangeEvent> {
         let mut changes = Self { path: Vec::new(), is_local, events: Vec::new() };
         changes.push(ChangeKind::Value);

@@ -109,6 +109,12 @@ fn read_place<'a, A: ActorBytes, V>(
 impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
     const HAS_TREES: bool = S::HAS_TREES;
 
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut super::defaults::Defaults<'_, S::Actor>) {
+        for (key, store) in self.iter() {
+            walk.entry(&super::item::key_bytes(key), store, stored.map(|map| map?.get(key)));
+        }
+    }
+
     fn name(out: &mut String) {
         K::write_type_name(out);
         out.push(':');

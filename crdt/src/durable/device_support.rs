@@ -5,6 +5,7 @@ use causal::ActorId;
 use crate::bytes::change::Changes;
 use crate::durable::log::{Record, Replayed};
 use crate::durable::{Deferral, Durable, failed, minter};
+use crate::kernel::repair::Findings;
 use crate::kernel::undo::UndoStack;
 use crate::sync::history::{Change, History, Step, Version};
 use crate::{Delta, Error, Replica, State, Storage, StoreBytes};
@@ -25,6 +26,29 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     /// Returns the history, which may not be durable yet.
     pub(crate) fn unflushed_history(&self) -> &History<ActorId> {
         &self.history
+    }
+
+    /// Makes it repair only when it is told to.
+    pub(crate) fn leave_repairs_to_node(&mut self) {
+        self.repairs = false;
+    }
+
+    pub(crate) fn findings(&mut self) -> &mut Findings<ActorId> {
+        &mut self.replica.findings
+    }
+
+    pub(crate) fn drop_defaults(&mut self) -> bool {
+        self.defaults.take().is_some_and(|defaults| defaults.shown.is_some())
+    }
+
+    /// Shows the defaults on a state that has replaced the stored one, and tells the subscribers.
+    pub(crate) fn publish_replacement(&mut self, has_changed: bool, is_local: bool) {
+        let had_defaults = self.defaults.as_mut().is_some_and(|defaults| !defaults.reset().is_empty());
+        let Self { defaults, replica, history, .. } = self;
+        let has_defaults = defaults.as_mut().is_some_and(|it| it.update(replica.state(), &history.version));
+        if (has_changed || had_defaults || has_defaults) && !self.subscribers.is_empty() {
+            self.subscribers.send(Changes::of_replacement(&**self, is_local));
+        }
     }
 
     pub(crate) fn clear_undo_history(&mut self) {
@@ -99,7 +123,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         std::mem::swap(&mut self.replica, &mut stored.replica);
         (self.id, self.undo) = (stored.id, UndoStack::new(self.options.undo_steps));
         self.take_log(stored);
-        self.subscribers.send(Changes::of_replacement(&*self.replica, false));
+        self.publish_replacement(true, false);
     }
 
     /// Goes on with the log and the history of a newer opening.
@@ -126,9 +150,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         let minter = minter(id, &state);
         self.replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
         (self.id, self.history, self.undo) = (id, history, UndoStack::new(self.options.undo_steps));
-        if has_changed && !self.subscribers.is_empty() {
-            self.subscribers.send(Changes::of_replacement(&*self.replica, is_local));
-        }
+        self.publish_replacement(has_changed, is_local);
         Ok(())
     }
 }

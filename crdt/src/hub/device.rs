@@ -17,6 +17,7 @@ use crate::hub::device::link::Link;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::note::Note;
 use crate::hub::problem::Problem;
+use crate::kernel::repair::Findings;
 use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
 /// The life of a document that was deleted before any node heard of it. No creation has this name, so a node answers that
@@ -142,7 +143,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         let (drawn, name) = (Arc::default(), storage.name());
         let draws = Arc::clone(&drawn);
         let new_actor = move || random().inspect(|secret| lock(&draws).push(*secret)).map(|secret| actor_of(&secret));
-        let durable = Durable::<C, T>::open_with(storage, Options::new(clock, new_actor))?;
+        let mut durable = Durable::<C, T>::open_with(storage, Options::new(clock, new_actor))?;
+        durable.leave_repairs_to_node();
         let note =
             Note::from_bytes(durable.note()).map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
         if durable.note().is_empty() && !durable.unflushed_history().version.is_empty() {
@@ -223,8 +225,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         Ok(())
     }
 
-    /// Gives a device that has never held anything its initial values, as [`Durable::initialize`] does. If the document turns
-    /// out to have others' edits and not these values, they are dropped again, unless this device has edited since.
+    /// Supplies the app's default values, as [`Durable::initialize`] does. That is no edit, so a device that may only read can
+    /// have them too.
     ///
     /// # Errors
     /// Those of [`Self::try_edit`].
@@ -237,15 +239,25 @@ impl<T: Storage, C: Content> Device<T, C> {
             return Ok(false);
         }
         // Every device with these values has the secret of their actor.
+        let secret_of = |delta: &[u8]| Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
         self.durable.initialize_as(
             |place| C::edit(place, &change),
+            |delta| actor_of(&secret_of(delta)),
             |durable, delta| {
-                let secret = Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
-                note.add_secrets([secret]);
+                note.add_secrets([secret_of(delta)]);
                 durable.set_note(note.to_bytes());
-                actor_of(&secret)
             },
         )
+    }
+
+    /// Repairs what the merges of others' edits with its unsent ones require. All else is left to the node, so that a device
+    /// that has not edited never writes.
+    fn repair(&mut self) -> Result<(), Error<ActorId>> {
+        if self.unsent() > 0 && !self.note.is_deleted && !self.note.is_deleting {
+            return self.durable.repair();
+        }
+        *self.durable.findings() = Findings::default();
+        Ok(())
     }
 
     /// Reverts the latest edit, as [`Durable::undo`] does.
@@ -296,6 +308,9 @@ impl<T: Storage, C: Content> Device<T, C> {
     fn clear(&mut self, note: Note) -> Result<(), DeviceError> {
         let actor = self.durable.new_actor()?;
         self.replace((State::new(), Version::default()), (actor, note), true)?;
+        if self.durable.drop_defaults() {
+            self.durable.publish_replacement(true, true);
+        }
         self.link = None;
         Ok(())
     }

@@ -18,6 +18,7 @@ use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives}
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::subscription::Request;
 use crate::hub::typed::Untyped;
+use crate::kernel::stable::Keep;
 use crate::types::unknown::view::Siblings;
 use crate::{Edit, Error, Json, PathSegment, Replica, State};
 
@@ -35,6 +36,8 @@ pub struct Hub {
     typed: Merged<Untyped>,
     /// The typed document as JSON, with its siblings, from the first read until the next change.
     view: OnceLock<(Json, Vec<Siblings>)>,
+    /// The JSON after the repair that it needs, from the first read until the next change.
+    repaired: OnceLock<Option<Json>>,
 }
 
 impl Author {
@@ -71,6 +74,11 @@ impl Hub {
         self.has_typed().then(|| self.view().0.to_value())
     }
 
+    fn forget_views(&mut self) {
+        self.view.take();
+        self.repaired.take();
+    }
+
     fn view(&self) -> &(Json, Vec<Siblings>) {
         self.view.get_or_init(|| {
             let (value, siblings) = self.typed.state().view();
@@ -81,7 +89,26 @@ impl Hub {
     /// Returns the value. For a [typed](Self::is_typed) document it is a view without siblings and empty fields.
     #[must_use]
     pub fn json(&self) -> &Json {
-        if self.is_typed() { &self.view().0 } else { self.json.state() }
+        if self.is_typed() {
+            return &self.view().0;
+        }
+        self.repaired.get_or_init(|| self.json.repaired()).as_ref().unwrap_or(self.json.state())
+    }
+
+    /// Returns whether merged edits need a [repair](Self::repair). Reads show its result already, and devices do not.
+    #[must_use]
+    pub fn needs_repair(&self) -> bool {
+        self.json.needs_repair()
+    }
+
+    /// Completes the merges of uploads and of loaded parts: edits follow records that have moved, and overlapping ones become
+    /// conflicts. Call it after a [push](Self::push). An edit and a compaction begin with it.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if there are no random numbers.
+    pub fn repair(&mut self, author: &mut Author, wall_ms: u64) -> Result<Part, Error<ActorId>> {
+        self.repaired.take();
+        self.json.repair(author, wall_ms)
     }
 
     /// Returns the paths of the places that have several values.
@@ -139,8 +166,9 @@ impl Hub {
             }
         }
         let mut includes = vec![true; parts.len()];
-        self.view.take();
+        self.forget_views();
         self.json.load(json, &mut includes)?;
+        self.json.review_findings();
         self.typed.load(typed, &mut includes).map(|()| includes)
     }
 
@@ -187,10 +215,10 @@ impl Hub {
             let json = State::from_bytes(from.counted()?)?;
             self.typed.join(Version::read(from)?, State::from_bytes(from.rest())?);
             self.json.join(version, json);
-            self.view.take();
         } else {
             self.json.join(version, State::from_bytes(from.rest())?);
         }
+        self.forget_views();
         Ok(lives)
     }
 
@@ -209,6 +237,7 @@ impl Hub {
 
     /// It is not generic, so that the merge is compiled here and not in each caller.
     fn edit_boxed(&mut self, author: &mut Author, wall_ms: u64, change: BoxedEdit<'_>) -> Result<Part, Error<ActorId>> {
+        self.repaired.take();
         self.json.edit(author, wall_ms, change)
     }
 
@@ -224,13 +253,39 @@ impl Hub {
     /// # Errors
     /// [`Error::Lease`] if there are no random numbers.
     pub fn compact(&mut self, author: &mut Author, wall_ms: u64, horizon: Horizon<'_>) -> Result<(), Error<ActorId>> {
+        self.compact_keeping(author, wall_ms, (horizon, Keep::Nothing))
+    }
+
+    /// Like [`Self::compact`], for a time before the horizon has passed: edits that are listed as conflicts stay. So do the
+    /// records of moves if devices may be away, whose edits must follow them.
+    ///
+    /// # Errors
+    /// Those of [`Self::compact`].
+    pub fn compact_early(
+        &mut self,
+        author: &mut Author,
+        wall_ms: u64,
+        horizon: Horizon<'_>,
+        has_devices: bool,
+    ) -> Result<(), Error<ActorId>> {
+        let keep = if has_devices { Keep::ConflictsAndMoves } else { Keep::Conflicts };
+        self.compact_keeping(author, wall_ms, (horizon, keep))
+    }
+
+    fn compact_keeping(
+        &mut self,
+        author: &mut Author,
+        wall_ms: u64,
+        extent: (Horizon<'_>, Keep),
+    ) -> Result<(), Error<ActorId>> {
+        self.forget_views();
         match self.is_typed() {
-            true => self.typed.compact(author, wall_ms, horizon),
-            false if self.has_typed() && matches!(horizon, Horizon::Now) => {
-                self.typed.compact(&mut Author::default(), wall_ms, horizon)?;
-                self.json.compact(author, wall_ms, horizon)
+            true => self.typed.compact(author, wall_ms, extent),
+            false if self.has_typed() && matches!(extent.0, Horizon::Now) => {
+                self.typed.compact(&mut Author::default(), wall_ms, extent)?;
+                self.json.compact(author, wall_ms, extent)
             }
-            false => self.json.compact(author, wall_ms, horizon),
+            false => self.json.compact(author, wall_ms, extent),
         }
     }
 
@@ -273,7 +328,7 @@ impl Hub {
     /// part of it: [load](Self::load) the stored parts again.
     pub fn push(&mut self, request: &Request<'_>) -> Result<(Part, Vec<u8>), Problem> {
         self.check_kind(request)?;
-        self.view.take();
+        self.forget_views();
         if request.is_typed { self.typed.push(request) } else { self.json.push(request) }
     }
 }

@@ -9,6 +9,8 @@ use crate::hub::content::Synced;
 use crate::hub::message::{Change, Down, Lives, Up, Version};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::subscription::Request;
+use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
+use crate::kernel::stable::Keep;
 use crate::kernel::twins::{Retired, held};
 use crate::sync::history::{Head, History, Step};
 use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
@@ -26,6 +28,18 @@ pub enum Part {
     Changes(Vec<u8>),
     /// Store a [snapshot](super::Hub::snapshot).
     Snapshot,
+}
+
+impl Part {
+    /// Returns what to store for this write and a later one.
+    #[must_use]
+    pub fn and(self, later: Self) -> Self {
+        match (self, later) {
+            (Self::None, only) | (only, Self::None) => only,
+            (Self::Changes(first), Self::Changes(second)) => Self::Changes([&first, &second[1..]].concat()),
+            _ => Self::Snapshot,
+        }
+    }
 }
 
 /// The actor as which a node edits one document, and its latest change. It must not be copied or stored.
@@ -113,6 +127,46 @@ impl<C: Synced> Merged<C> {
         Ok(())
     }
 
+    /// Returns a copy that has been [repaired](Self::repair), unless that would change nothing. O(n) after a merge that may
+    /// need a repair.
+    pub(super) fn repaired(&self) -> Option<C> {
+        let mut copy = self.replica.findings.is_due.then(|| self.copy())?;
+        copy.repair(0).is_ok_and(|deltas| !deltas.is_empty()).then(|| C::clone(&copy))
+    }
+
+    /// Forgets the findings of merges if they need no repair.
+    pub(super) fn review_findings(&mut self) {
+        if self.replica.findings.is_due {
+            let findings = self.replica.findings.clone();
+            self.replica.set_minter(minter(ActorId(0), self.replica.state()));
+            if let Ok(Some(_)) = self.replica.prepare_repair(0, 0) {
+                self.replica.discard_draft();
+                self.replica.findings = findings;
+            }
+        }
+    }
+
+    pub(super) fn needs_repair(&self) -> bool {
+        self.replica.findings.is_due
+    }
+
+    fn copy(&self) -> Replica<C> {
+        let (state, minter) = (self.state().clone(), minter(ActorId(0), self.state()));
+        let mut copy = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
+        copy.findings = self.replica.findings.clone();
+        copy
+    }
+
+    /// Makes the edits that complete the merges since the last call.
+    pub(super) fn repair(&mut self, author: &mut Author, wall_ms: u64) -> Result<Part, Error<ActorId>> {
+        if !self.needs_repair() {
+            return Ok(Part::None);
+        }
+        self.begin(author, wall_ms)?;
+        let deltas = self.replica.repair(wall_ms)?;
+        Ok(deltas.iter().fold(Part::None, |part, delta| part.and(self.record(author, wall_ms, delta))))
+    }
+
     /// Merges a snapshot, without the actors of which the two sides hold different edits.
     pub(super) fn join(&mut self, mut version: Version, mut state: State<C>) {
         if self.replica.state().context().is_empty() {
@@ -130,7 +184,11 @@ impl<C: Synced> Merged<C> {
             (version, state) =
                 (version.only(|it| *it != twice.0.actor), State::from_parts(state.part(&others), others));
         }
+        let mut findings = std::mem::take(&mut self.replica.findings);
+        findings.observe_state(self.replica.state(), &state);
+        findings.observe_state(&state, self.replica.state());
         self.take(Step::Jump(version), &state.to_delta());
+        self.replica.findings = findings;
     }
 
     fn take(&mut self, step: Step<ActorId>, delta: &Delta<C>) {
@@ -150,18 +208,33 @@ impl<C: Synced> Merged<C> {
         wall_ms: u64,
         change: impl FnOnce(&mut Edit<'_, C>) -> Result<(), Error<ActorId>>,
     ) -> Result<Part, Error<ActorId>> {
-        let actor = self.actor_of(author)?;
-        self.replica.set_minter(minter(actor, self.replica.state()));
-        self.replica.limit_clock(wall_ms);
-        let (delta, ()) = self.replica.try_edit(wall_ms, change)?;
-        if delta.is_empty() {
-            return Ok(Part::None);
+        // The paths of the change are those of the repaired value.
+        let before = self.needs_repair().then(|| (self.copy(), self.history.clone(), author.0));
+        let repair = self.repair(author, wall_ms)?;
+        let edited = self.begin(author, wall_ms).and_then(|()| self.replica.try_edit(wall_ms, change));
+        if let Some(before) = before.filter(|_| edited.is_err()) {
+            (self.replica, self.history, author.0) = before;
         }
+        Ok(repair.and(self.record(author, wall_ms, &edited?.0)))
+    }
+
+    fn begin(&mut self, author: &Author, wall_ms: u64) -> Result<(), Error<ActorId>> {
+        self.replica.set_minter(minter(self.actor_of(author)?, self.replica.state()));
+        self.replica.limit_clock(wall_ms);
+        Ok(())
+    }
+
+    /// Records a delta that the replica has just made.
+    fn record(&mut self, author: &mut Author, wall_ms: u64, delta: &Delta<C>) -> Part {
+        if delta.is_empty() {
+            return Part::None;
+        }
+        let actor = *self.replica.actor();
         let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
         change.write(&mut part);
         author.0 = Some((actor, change.head()));
         self.history.record(Step::Change(change));
-        Ok(Part::Changes(part))
+        Part::Changes(part)
     }
 
     fn actor_of(&self, author: &Author) -> Result<ActorId, Error<ActorId>> {
@@ -175,14 +248,15 @@ impl<C: Synced> Merged<C> {
         &mut self,
         author: &mut Author,
         wall_ms: u64,
-        horizon: Horizon<'_>,
+        (horizon, keep): (Horizon<'_>, Keep),
     ) -> Result<(), Error<ActorId>> {
+        self.repair(author, wall_ms)?;
         let actor = self.actor_of(author)?;
         let others = match horizon {
             Horizon::Now => Some(Vec::new()),
             Horizon::Mark(mark) => Digest::from_bytes(mark).ok().map(|digest| vec![digest]),
         };
-        let delta = others.and_then(|others| self.replica.state().compaction(&others).ok()).unwrap_or_default();
+        let delta = others.and_then(|others| self.replica.state().compaction(&others, keep).ok()).unwrap_or_default();
         // No history has the change, so other nodes and devices catch up by a patch, and drop theirs.
         let (head, mut version) =
             (self.history.next(&actor, wall_ms, delta.to_bytes()).head(), self.history.version.clone());
@@ -268,7 +342,7 @@ impl<C: Synced> Merged<C> {
                 delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
             self.check(&delta, actors)?;
             // A merge would take such a dot for one that was removed.
-            if !delta.touched().dots().intersection(self.replica.state().context()).is_empty() {
+            if !minted(&delta.touched().dots()).intersection(self.replica.state().context()).is_empty() {
                 return Err(SyncError::ActorReused.into());
             }
             change.write(part);
@@ -291,7 +365,7 @@ impl<C: Synced> Merged<C> {
             let why = "the device has edits of another type than the document's: reset its copy to discard them";
             return Err(ProblemKind::WrongType.because(why));
         }
-        if !without(&delta.context().minus(state.context()), actors).is_empty() {
+        if !without(&minted(&delta.context().minus(state.context())), actors).is_empty() {
             return Err(
                 ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")
             );
@@ -300,7 +374,7 @@ impl<C: Synced> Merged<C> {
             let why = "the edit builds on elements that the cluster lacks or has compacted; if this lasts, upgrade the client";
             return Err(ProblemKind::Missing.because(why));
         }
-        if !without(&delta.touched().dots(), actors).is_empty() {
+        if !without(&minted(&delta.touched().dots()), actors).is_empty() {
             return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));
         }
         if !is_sound(self.replica.state_mut(), delta) {
@@ -322,6 +396,11 @@ fn is_sound<C: Synced>(state: &mut State<C>, delta: &Delta<C>) -> bool {
         state.retired = Retired::of(&**state, state.context());
     }
     count == inside.len() && state.retired.first_unknown(&others).is_none()
+}
+
+/// Returns the dots that belong to one writer. Any writer may use a derived one, also after another has.
+fn minted(dots: &CausalContext<ActorId>) -> CausalContext<ActorId> {
+    dots.minus(&from_counter(dots, FIRST_DERIVED))
 }
 
 fn without(context: &CausalContext<ActorId>, actors: &BTreeSet<ActorId>) -> CausalContext<ActorId> {

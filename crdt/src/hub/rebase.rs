@@ -6,15 +6,20 @@ use std::collections::BTreeMap;
 
 use causal::{ActorId, CausalContext, Run};
 
+use crate::bytes::defaults;
 use crate::hub::content::Synced;
 use crate::hub::message::{Change, Version};
 use crate::kernel::rebase::Rebase;
+use crate::kernel::repair::Findings;
 use crate::kernel::runs::collect;
 use crate::kernel::twins::held;
 use crate::sync::history::History;
 use crate::{Delta, State};
 
 type Dots = CausalContext<ActorId>;
+
+/// The new state and version, and what a repair of them needs to know.
+type Rebased<C> = ((State<C>, Version), Findings<ActorId>);
 
 /// The device's side of a rebase.
 pub(super) struct Ours<'o, C: Synced> {
@@ -93,7 +98,7 @@ impl<C: Synced> Ours<'_, C> {
     }
 
     /// Returns the node's state and version with all edits that only the device has, as those of a new actor.
-    pub(super) fn onto(&self, theirs: State<C>, version: Version, actor: ActorId) -> (State<C>, Version) {
+    pub(super) fn onto(&self, theirs: State<C>, version: Version, actor: ActorId) -> Rebased<C> {
         self.onto_from(&self.forks(&theirs, &version), theirs, version, actor)
     }
 
@@ -104,8 +109,12 @@ impl<C: Synced> Ours<'_, C> {
         mut theirs: State<C>,
         mut version: Version,
         actor: ActorId,
-    ) -> (State<C>, Version) {
-        let context = self.state.context();
+    ) -> Rebased<C> {
+        let (context, mut findings) = (self.state.context(), Findings { is_due: true, ..Findings::default() });
+        findings.observe_state(self.state, &theirs);
+        // Default values keep their dots, which other devices use too.
+        let defaults = dots_from(context, &defaults::ACTOR, 1).minus(theirs.context());
+        theirs.take(&Delta::from_parts(self.state.part(&defaults), defaults.clone(), false));
         // The old dots count as removed, in case an upload of them is still under way.
         let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));
         for (actor, first) in forks {
@@ -131,9 +140,10 @@ impl<C: Synced> Ours<'_, C> {
         theirs.take(&Delta::from_parts(self.state.part(&gone), removed, false));
         theirs.take(&added);
         version.join(&self.history.version.only(|actor| !forks.contains_key(actor)));
-        if !added.is_empty() || !gone.is_empty() {
+        if !added.is_empty() || !gone.is_empty() || !defaults.is_empty() {
             version.raise(&actor, self.history.next(&actor, 0, added.to_bytes()).head());
         }
-        (theirs, version)
+        findings.rename(&rebase.renaming());
+        ((theirs, version), findings)
     }
 }

@@ -43,7 +43,7 @@ impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies removed_by);
+    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies renamed removed_by);
 
     /// The names stay, because the edits of others may need them.
     fn revert(
@@ -57,6 +57,7 @@ impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
 
 impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
     crate::__bytes_by_field!(derived);
+    crate::__bytes_by_field!(defaults value types);
 
     fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {
         let kind = to.kind_of::<S>();
@@ -81,6 +82,10 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
         self.value.each_change(effect.map(|it| &it.value), to);
+    }
+
+    fn may_begin_with(&self, actor: &ActorId) -> bool {
+        self.types.dots().of(actor).is_some()
     }
 
     fn carry(&self, to: &mut Changes) {

@@ -39,7 +39,7 @@ macro_rules! dot_store {
 
             const HAS_PAYLOADS: bool = $(<$store as $crate::DotStore>::HAS_PAYLOADS)||+;
 
-            $crate::__by_field!({ $($field)+ } agrees join join_delta group visitors shows clear copies removed_by revert);
+            $crate::__by_field!({ $($field)+ } agrees join join_delta group visitors shows clear copies renamed removed_by revert);
         }
     };
 }
@@ -112,6 +112,11 @@ macro_rules! __by_field {
 
         fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> ::std::option::Option<Self> {
             ::std::option::Option::Some(Self { $($field: $crate::DotStore::renumbered(&self.$field, number)?),+ })
+        }
+    };
+    ({ $($field:ident)+ } renamed) => {
+        fn renamed(&self, renaming: &$crate::internal::Renaming<Self::Actor>) -> ::std::option::Option<Self> {
+            ::std::option::Option::Some(Self { $($field: $crate::DotStore::renamed(&self.$field, renaming)?),+ })
         }
     };
     ({ $($field:ident)+ } removed_by) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -204,6 +205,10 @@ impl<K: Ord + Clone, S: DotStore> DotStore for DotMap<K, S> {
 
     fn each_garbage(&self, cut: &Cut<S::Actor>, visit: &mut VisitRun<'_, S::Actor>) {
         self.entries.values().for_each(|store| store.each_garbage(cut, visit));
+    }
+
+    fn renamed(&self, renaming: &Renaming<S::Actor>) -> Option<Self> {
+        self.iter().map(|(key, store)| Some((key.clone(), store.renamed(renaming)?))).collect()
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {

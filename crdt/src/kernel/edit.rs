@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use causal::{Actor, Dot, Hlc, Run};
+use causal::{Actor, CausalContext, Dot, Hlc, Run};
 
 use crate::kernel::session::Session;
 use crate::{DotStore, Error};
@@ -71,6 +71,25 @@ impl<'e, S: DotStore> Edit<'e, S> {
     /// whole edit then fails, because the removal may be partial.
     pub fn clear(&mut self) -> Result<(), Error<S::Actor>> {
         self.or_fail_all(S::clear)
+    }
+
+    /// Like [`Self::clear`], for contents that go on at another place: it leaves no record of counters' totals.
+    pub(crate) fn take_out(&mut self) -> Result<(), Error<S::Actor>> {
+        self.session.is_erasing = true;
+        let outcome = self.clear();
+        self.session.is_erasing = false;
+        outcome
+    }
+
+    /// Takes out exactly the contents of `part`. This edit must not have written to their places yet.
+    pub(crate) fn erase(&mut self, part: &S) -> Result<(), Error<S::Actor>> {
+        Edit { base: Some(part), delta: self.delta, session: self.session, depth: self.depth }.take_out()
+    }
+
+    /// Adds contents that have their dots already. `dots` has those, and any others that count as removed from them.
+    pub(crate) fn paste(&mut self, contents: &S, dots: &CausalContext<S::Actor>) {
+        self.delta.group(&CausalContext::new(), contents, &CausalContext::new());
+        self.session.context.union(dots);
     }
 
     /// Runs a step of several parts. If it fails, so does the whole edit.

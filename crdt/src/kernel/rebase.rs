@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use causal::{Actor, CausalContext, Dot, DotFun, Run};
 
+use crate::kernel::renaming::Renaming;
 use crate::{Mark, Payload};
 
 /// The dots that only a replica has, and their new names: those of one new actor, in the same order.
@@ -38,6 +39,12 @@ impl<A: Actor> Rebase<A> {
         let (first, (len, new)) = self.runs.range(..=dot).next_back().filter(|(first, _)| first.actor == dot.actor)?;
         let offset = dot.counter - first.counter;
         (offset < *len).then(|| Dot::new(self.actor.clone(), new + offset))
+    }
+
+    /// Returns the new names as a renaming, in which all other dots keep theirs.
+    pub(crate) fn renaming(&self) -> Renaming<A> {
+        let pair = |(old, (len, new)): (&Dot<A>, &(u64, u64))| (old.clone(), *len, Dot::new(self.actor.clone(), *new));
+        Renaming::new(&self.runs.iter().map(pair).collect::<Vec<_>>(), None)
     }
 
     /// Returns all new names.

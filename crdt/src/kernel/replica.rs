@@ -9,11 +9,15 @@ use std::ops::Deref;
 
 use causal::{Hlc, HybridClock, Lease, Minter};
 
+use crate::kernel::repair::Findings;
 use crate::kernel::session::Session;
+use crate::kernel::stable::Keep;
 use crate::{Delta, Digest, DotStore, Edit, Error, State};
 
 /// The furthest that a timestamp may be ahead of the wall clock: one minute.
 const MAX_AHEAD_MS: u64 = 60_000;
+/// The most steps of one repair. It ends one that a faulty writer has made endless.
+const MAX_REPAIR_STEPS: usize = 10_000;
 
 /// One replica of an object of type `S`: its state and the minter of its dots. It is not `Clone`, because two copies
 /// would mint the same dots.
@@ -34,6 +38,7 @@ pub struct Replica<S: DotStore> {
     state: State<S>,
     session: Session<S::Actor>,
     clock: HybridClock,
+    pub(crate) findings: Findings<S::Actor>,
 }
 
 impl<S: DotStore<Actor: fmt::Debug> + fmt::Debug> fmt::Debug for Replica<S> {
@@ -54,7 +59,8 @@ impl<S: DotStore> Deref for Replica<S> {
 impl<S: DotStore<Actor: Send + 'static>> Replica<S> {
     /// Creates a replica of an empty object.
     pub fn new<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(minter: Minter<S::Actor, L>) -> Self {
-        Self { state: State::new(), session: Session::new(Box::new(minter)), clock: HybridClock::new(MAX_AHEAD_MS) }
+        let (session, clock) = (Session::new(Box::new(minter)), HybridClock::new(MAX_AHEAD_MS));
+        Self { state: State::new(), session, clock, findings: Findings::default() }
     }
 
     /// Continues with another minter.
@@ -79,7 +85,8 @@ impl<S: DotStore<Actor: Send + 'static>> Replica<S> {
     ) -> Result<Self, Error<S::Actor>> {
         minter.witness(state.context())?;
         let clock = HybridClock::resume(state.latest(), MAX_AHEAD_MS);
-        Ok(Self { state, session: Session::new(Box::new(minter)), clock })
+        let findings = Findings { is_due: !state.context().is_empty(), ..Findings::default() };
+        Ok(Self { state, session: Session::new(Box::new(minter)), clock, findings })
     }
 }
 
@@ -183,9 +190,19 @@ impl<S: DotStore> Replica<S> {
         wall_ms: u64,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<(Delta<S>, R), E> {
+        self.prepare_on(None, wall_ms, change)
+    }
+
+    /// Like [`Self::prepare`], on the state with some more contents if those are given.
+    pub(crate) fn prepare_on<R, E: From<Error<S::Actor>>>(
+        &mut self,
+        base: Option<&S>,
+        wall_ms: u64,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> Result<(Delta<S>, R), E> {
         let at = self.clock.tick(wall_ms);
         self.begin(at);
-        let (touched, done) = self.draft(change);
+        let (touched, done) = draft(base.unwrap_or(&self.state), &mut self.session, change);
         done.map(|result| (Delta::new(touched, std::mem::take(&mut self.session.context)), result))
     }
 
@@ -224,7 +241,7 @@ impl<S: DotStore> Replica<S> {
     /// # Errors
     /// [`Error::Behind`] if another replica has writes that this one lacks. Sync first.
     pub fn compact(&mut self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
-        self.state.compaction(others).inspect(|delta| self.state.take(delta))
+        self.state.compaction(others, Keep::Nothing).inspect(|delta| self.state.take(delta))
     }
 
     /// Resets the hybrid clock after a wrong wall clock has been corrected.
@@ -282,14 +299,7 @@ impl<S: DotStore> Replica<S> {
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> (S, Result<R, E>) {
-        let (mut touched, base) = (S::default(), Some(&*self.state));
-        let done = change(&mut Edit { base, delta: &mut touched, session: &mut self.session, depth: 0 });
-        let failure = if self.session.too_deep { Some(Error::TooDeep) } else { self.session.partial_error.take() };
-        let done = failure.map_or(done, |why| Err(why.into()));
-        if done.is_err() {
-            self.session.fail();
-        }
-        (touched, done)
+        draft(&self.state, &mut self.session, change)
     }
 
     /// Commits the draft.
@@ -315,8 +325,19 @@ impl<S: DotStore> Replica<S> {
         Ok(self.state.check(delta)?)
     }
 
+    /// Notes what a repair needs to know of a delta that is about to be merged.
+    pub(crate) fn observe(&mut self, delta: &Delta<S>) {
+        self.findings.observe(&self.state, delta);
+    }
+
+    /// Like [`Self::observe`], for a whole state.
+    pub(crate) fn observe_state(&mut self, other: &State<S>) {
+        self.findings.observe_state(&self.state, other);
+    }
+
     /// Merges a delta that has passed [`Self::check`].
     pub(crate) fn take_checked(&mut self, delta: &Delta<S>) {
+        self.observe(delta);
         self.state.take(delta);
         self.clock = HybridClock::resume(self.clock.last().max(delta.latest()), MAX_AHEAD_MS);
     }
@@ -346,9 +367,57 @@ impl<S: DotStore> Replica<S> {
     /// Those of [`Self::apply`].
     pub fn merge(&mut self, other: &State<S>) -> Result<(), Error<S::Actor>> {
         self.session.witness(other.context())?;
+        let mut findings = self.findings.clone();
+        findings.observe_state(&self.state, other);
         self.state.merge(other)?;
+        self.findings = findings;
         self.clock = HybridClock::resume(self.clock.last().max(other.latest()), MAX_AHEAD_MS);
         Ok(())
+    }
+
+    /// Completes the merges since the last call, and returns the deltas to send to all other replicas. Only a `Json` needs
+    /// it: edits follow values that have moved, and overlapping ones become conflicts. A [`Durable`](crate::Durable) does
+    /// this by itself.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted for the first delta.
+    pub fn repair(&mut self, wall_ms: u64) -> Result<Vec<Delta<S>>, Error<S::Actor>> {
+        let mut deltas = Vec::new();
+        loop {
+            match self.prepare_repair(wall_ms, deltas.len()) {
+                Ok(Some(delta)) => {
+                    self.take(&delta);
+                    deltas.push(delta);
+                }
+                Err(why) if deltas.is_empty() => return Err(why),
+                _ => return Ok(deltas),
+            }
+        }
+    }
+
+    /// Prepares the next step of a repair that has had so many, if there is one. The caller must [take](Self::take) it.
+    pub(crate) fn prepare_repair(&mut self, wall_ms: u64, steps: usize) -> Result<Option<Delta<S>>, Error<S::Actor>> {
+        assert!(steps < std::env::var("STEPS").map_or(60, |it| it.parse().unwrap()), "TEMPORARY endless");
+        if !self.findings.is_due {
+            return Ok(None);
+        }
+        // The clock advances only if there is a repair.
+        let mut clock = self.clock.clone();
+        self.begin(clock.tick(wall_ms));
+        let Self { state, session, findings, .. } = self;
+        let (touched, done) = draft(&**state, session, |root| S::repair(root, state.context(), findings));
+        let delta = Delta::new(touched, std::mem::take(&mut session.context));
+        if done.is_ok() && !delta.is_empty() && steps < MAX_REPAIR_STEPS {
+            findings.observe(state, &delta);
+            self.clock = clock;
+            return Ok(Some(delta));
+        }
+        session.fail();
+        if matches!(done, Ok(()) | Err(Error::TooDeep)) {
+            *findings = Findings::default();
+            return Ok(None);
+        }
+        done.map(|()| None)
     }
 
     /// Switches to a new, unused actor. Call it after [`Error::Amnesia`].
@@ -361,6 +430,21 @@ impl<S: DotStore> Replica<S> {
         self.session.unspent.clear();
         Ok(())
     }
+}
+
+fn draft<S: DotStore, R, E: From<Error<S::Actor>>>(
+    base: &S,
+    session: &mut Session<S::Actor>,
+    change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+) -> (S, Result<R, E>) {
+    let mut touched = S::default();
+    let done = change(&mut Edit { base: Some(base), delta: &mut touched, session, depth: 0 });
+    let failure = if session.too_deep { Some(Error::TooDeep) } else { session.partial_error.take() };
+    let done = failure.map_or(done, |why| Err(why.into()));
+    if done.is_err() {
+        session.fail();
+    }
+    (touched, done)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::fmt;
 use causal::{Actor, CausalContext, Dot, Hlc, Lease, Minter, Run};
 
 use crate::Error;
+use crate::kernel::renaming::Derivation;
 use crate::kernel::runs::overlap;
 
 /// A minter with its lease type erased.
@@ -51,11 +52,20 @@ pub(crate) struct Session<A> {
     pub(crate) minted: Vec<Dot<A>>,
     /// Dots of failed edits. No replica has seen them, so they are reused first, from the end.
     pub(crate) unspent: Vec<Dot<A>>,
+    /// Whether a removal leaves no record of counters' totals, because they go on at another place.
+    pub(crate) is_erasing: bool,
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
+    pub(crate) derivation: Option<Derivation<A>>,
 }
 
 impl<A: Actor> Session<A> {
-    pub(crate) fn new(minter: Box<dyn Mint<A>>) -> Self {
+    pub(crate) fn new(minter: Box<dyn Mint<A>>) -> Self
+    where
+        A: 'static,
+    {
         Self {
+            is_erasing: false,
+            derivation: Derivation::of_actor_type(),
             minter,
             context: CausalContext::new(),
             at: Hlc(0),
@@ -71,7 +81,7 @@ impl<A: Actor> Session<A> {
     pub(crate) fn begin(&mut self, at: Hlc) {
         self.context = CausalContext::new();
         (self.seen, self.partial_error, self.too_deep) = (None, None, false);
-        self.is_unchanged = true;
+        (self.is_unchanged, self.is_erasing) = (true, false);
         self.minted.clear();
         self.at = at;
     }

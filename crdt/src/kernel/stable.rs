@@ -16,18 +16,30 @@ pub struct Cut<A> {
     pub(crate) seen: CausalContext<A>,
     /// Those of them that are live at no other replica.
     pub(crate) removed: CausalContext<A>,
+    pub(crate) keep: Keep,
+}
+
+/// The bookkeeping that a compaction spares although the cut allows it to go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Keep {
+    Nothing,
+    /// The edits that are listed as conflicts.
+    Conflicts,
+    /// Those, and the records of moves, which the replicas outside the cut need.
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
+    ConflictsAndMoves,
 }
 
 impl<S: DotStore> State<S> {
     /// Returns the delta that compacts this state, given the digests of all other replicas. O(n).
-    pub(crate) fn compaction(&self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
-        self.cut(others).map(|cut| Delta::from_parts(S::default(), self.garbage(&cut), false))
+    pub(crate) fn compaction(&self, others: &[Digest<S>], keep: Keep) -> Result<Delta<S>, Error<S::Actor>> {
+        self.cut(others).map(|cut| Delta::from_parts(S::default(), self.garbage(&Cut { keep, ..cut }), false))
     }
 
     /// Like [`Self::compaction`], and also names the removed dots that have left no bookkeeping. So a replica that merges it
     /// knows that there was a compaction.
     pub(crate) fn erasure(&self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
-        let cut = self.cut(others)?;
+        let cut = Cut { keep: Keep::Conflicts, ..self.cut(others)? };
         let mut dots = cut.removed.minus(&held(&**self));
         dots.union(&self.garbage(&cut));
         Ok(Delta::from_parts(S::default(), dots, false))
@@ -46,6 +58,6 @@ impl<S: DotStore> State<S> {
             seen = seen.intersection(context);
             live.union(theirs);
         }
-        Ok(Cut { removed: seen.minus(&live), seen })
+        Ok(Cut { removed: seen.minus(&live), seen, keep: Keep::Nothing })
     }
 }

@@ -5,6 +5,8 @@
 
 use causal::{Actor, CausalContext, Dot, DotFun, DoubleSpentDot, Hlc};
 
+use crate::kernel::renaming::Renaming;
+use crate::kernel::repair::{Findings, Merge};
 use crate::kernel::runs::{VisitRun, run_of};
 use crate::kernel::stable::Cut;
 use crate::kernel::undo::{Renames, revert_place};
@@ -49,6 +51,13 @@ pub trait Payload<A>: Clone + PartialEq {
     #[doc(hidden)]
     fn renumbered(&self, _number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
         None
+    }
+
+    /// Returns the payload for the copy of `dot`. See [`DotStore::renamed`].
+    #[doc(hidden)]
+    #[must_use]
+    fn renamed(&self, _dot: &Dot<A>, _renaming: &Renaming<A>) -> Self {
+        self.clone()
     }
 
     /// See [`DotStore::revert`].
@@ -151,6 +160,26 @@ pub trait DotStore: Clone + Default + PartialEq {
         self.is_bottom().then(Self::default)
     }
 
+    /// Returns a delta with the same contents under other dots, if the store can be copied.
+    #[doc(hidden)]
+    fn renamed(&self, _renaming: &Renaming<Self::Actor>) -> Option<Self> {
+        self.is_bottom().then(Self::default)
+    }
+
+    /// Notes what a [repair](Self::repair) needs to know of a delta that this state is about to merge.
+    #[doc(hidden)]
+    fn observe(&self, _delta: &Self, _merge: &Merge<'_, Self::Actor>, _findings: &mut Findings<Self::Actor>) {}
+
+    /// Makes the next repair that merges have made necessary, or nothing if there is none. `seen` is the state's context.
+    #[doc(hidden)]
+    fn repair(
+        _root: &mut Edit<'_, Self>,
+        _seen: &CausalContext<Self::Actor>,
+        _findings: &mut Findings<Self::Actor>,
+    ) -> Result<(), Error<Self::Actor>> {
+        Ok(())
+    }
+
     /// Returns the live contents that merging `delta` will remove.
     #[doc(hidden)]
     #[must_use]
@@ -169,6 +198,18 @@ pub trait DotStore: Clone + Default + PartialEq {
         if step.into_iter().all(Self::is_bottom) { Ok(()) } else { Err(refusal()) }
     }
 }
+
+/// Questions about a part of a state.
+pub(crate) trait Part: DotStore {
+    /// Returns whether it would show anything beside the rest of its state.
+    fn holds_values(&self) -> bool {
+        let mut has_unplaced = false;
+        self.each_waiting(&mut |_| has_unplaced = true);
+        has_unplaced || self.shows()
+    }
+}
+
+impl<S: DotStore> Part for S {}
 
 /// The dots that a delta removes.
 #[derive(Debug)]
@@ -234,7 +275,7 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
         V::check_seen(place)?;
-        match V::cleared(place.live()) {
+        match V::cleared(place.live()).filter(|_| !place.session.is_erasing) {
             Some(left) => place.replace(left).map(drop),
             None => {
                 place.discard(|_, _| true);
@@ -267,6 +308,10 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
             Some((Dot { actor: dot.actor.clone(), counter: number(dot.counter) }, value.renumbered(number)?))
         };
         self.iter().map(entry).collect()
+    }
+
+    fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
+        Some(self.iter().map(|(dot, value)| (renaming.dot(dot), value.renamed(dot, renaming))).collect())
     }
 
     fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use causal::{Actor, Dot, DotFun, Run};
 
 use crate::kernel::runs::run_of;
+use crate::kernel::store::Part as _;
 use crate::{Delta, DotStore, Edit, Error, Payload, Replica};
 
 /// The longest pause between the edits of a group, and their greatest number.
@@ -24,6 +25,9 @@ pub struct Renames<A> {
     pub(crate) ends_history: bool,
     /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
     pub(crate) is_undo: bool,
+    /// Whether the place that is being reverted is inside a JSON value.
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
+    pub(crate) is_in_json: bool,
 }
 
 type NewName<A> = (u64, Dot<A>);
@@ -31,6 +35,14 @@ type NewName<A> = (u64, Dot<A>);
 impl<A: Actor> Renames<A> {
     pub(crate) fn add(&mut self, old: Dot<A>, len: u64, new: Dot<A>) {
         self.pending.push((old, (len, new)));
+    }
+
+    /// Returns the names including those of the undo that is being made.
+    #[cfg(feature = "json")]
+    pub(crate) fn with_pending(&self) -> Self {
+        let mut all = self.clone();
+        all.known.extend(self.pending.iter().cloned());
+        all
     }
 
     /// Returns a run with all later names of its parts, the latest last.
@@ -51,6 +63,17 @@ impl<A: Actor> Renames<A> {
     /// Returns the latest name of a dot.
     pub(crate) fn latest(&self, dot: &Dot<A>) -> Dot<A> {
         self.names(dot, 1).pop().map_or_else(|| dot.clone(), |(latest, _)| latest)
+    }
+}
+
+impl<S: DotStore> Edit<'_, S> {
+    /// Returns whether a value that this replica has created with these contents now shows what another has written.
+    pub(crate) fn has_edits_of_others(&self, created: &S) -> bool {
+        let (Some(now), own) = (self.base, created.dots()) else { return false };
+        let (dots, mut others) = (now.dots(), causal::CausalContext::new());
+        let is_other = |actor: &S::Actor| actor != self.actor() && own.of(actor).is_none();
+        dots.runs().filter(|(actor, _)| is_other(actor)).for_each(|(actor, run)| others.insert_run(actor.clone(), run));
+        now.part(&others).holds_values()
     }
 }
 
@@ -94,7 +117,13 @@ pub(crate) struct UndoStack<S: DotStore> {
 
 impl<S: DotStore> UndoStack<S> {
     pub(crate) fn new(limit: usize) -> Self {
-        let renames = Renames { known: BTreeMap::new(), pending: Vec::new(), ends_history: false, is_undo: false };
+        let renames = Renames {
+            known: BTreeMap::new(),
+            pending: Vec::new(),
+            ends_history: false,
+            is_undo: false,
+            is_in_json: false,
+        };
         Self { steps: Default::default(), renames, open_group: None, limit }
     }
 

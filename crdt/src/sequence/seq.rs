@@ -4,6 +4,7 @@ mod by_dot;
 mod bytes;
 mod changes;
 mod compaction;
+mod copy;
 pub(crate) mod cursor;
 mod draft;
 mod edit;
@@ -22,6 +23,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use causal::{Actor, CausalContext, Dot, DoubleSpentDot, Hlc, Run};
 use smallvec::SmallVec;
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::{VisitRun, collect, overlap};
 use crate::kernel::stable::Cut;
 use crate::kernel::store::{Removal, differ};
@@ -362,6 +364,10 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
         self.renumber_tombstones(number)
     }
 
+    fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
+        Some(self.renamed_with(renaming, T::clone))
+    }
+
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
         self.killed_by(delta, removal)
     }
@@ -381,8 +387,13 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
             let anchors = [span.left, span.right].map(|id| id.map(|id| (id, delta.order.names.dot(id))));
             let places = anchors.each_ref().map(|anchor| self.position_of(&anchor.as_ref()?.1).map(|(index, _)| index));
             let is_earlier = |id: &Id| id.actor != span.id.actor || id.counter < span.id.counter;
-            let is_known =
-                |(id, dot): &(Id, Dot<A>)| delta.order.span_of(*id).is_some() || !self.pieces_of(dot, 1).is_empty();
+            // A default value has its anchors whatever was compacted.
+            let is_default = span.id.counter >= crate::kernel::renaming::FIRST_DEFAULT;
+            let is_known = |(id, dot): &(Id, Dot<A>)| {
+                delta.order.span_of(*id).is_some()
+                    || !self.pieces_of(dot, 1).is_empty()
+                    || (is_default && seen.contains(dot))
+            };
             anchors.iter().flatten().all(|anchor| is_earlier(&anchor.0) && is_known(anchor))
                 && (span.left.is_none() || span.left != span.right)
                 && places[0].zip(places[1]).is_none_or(|(left, right)| left <= right)

@@ -192,7 +192,7 @@ pub enum Update<S: StoreBytes> {
 }
 
 /// A version, and the latest changes in an order in which each follows all that it depends on.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct History<A> {
     pub(crate) version: Version<A>,
     pub(crate) recent: VecDeque<Change<A>>,

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -199,6 +200,11 @@ impl<S: DotStore> DotStore for Boxed<S> {
 
     fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
         self.store().map_or_else(|| Some(Self::default()), |store| store.renumbered(number).map(Self::of))
+    }
+
+    fn renamed(&self, renaming: &Renaming<S::Actor>) -> Option<Self> {
+        let Some(store) = self.store() else { return Some(Self::default()) };
+        store.renamed(renaming).map(|copy| if copy.is_bottom() { Self::default() } else { Self::of(copy) })
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {

@@ -344,6 +344,10 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
         self.store_mut().load(path, record)
     }
 
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, S::Actor>) {
+        self.store().into_iter().for_each(|store| store.each_default(stored.map(|it| it?.store()), walk));
+    }
+
     fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
         to.tagged(BOX, self.store().is_none(), |to| {
             to.note_box::<S>();

@@ -6,6 +6,7 @@ mod undo;
 
 use causal::{Actor, ActorBytes, ActorId, Dot, DotFun, Hlc, Run};
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::undo::Renames;
 use crate::{Decimal, Edit, Error, Mark, Payload, Seen, Tallies, Tally};
 use crate::{dot_store, store_bytes};
@@ -79,6 +80,26 @@ impl<A: Actor> Payload<A> for Contribution<A> {
             Seen { run, mark: Mark { upto, total: number(mark.total.whole().cast_unsigned()).cast_signed().into() } }
         };
         Some(Contribution::Reset(seen.iter().map(renumber).collect()))
+    }
+
+    /// A tally that is listed begins a run of its own. Any other keeps its run, which later increments continue.
+    fn renamed(&self, dot: &Dot<A>, renaming: &Renaming<A>) -> Self {
+        let counter = |actor: &A, counter| match counter {
+            0 => 0,
+            _ => renaming.unlisted(&Dot { actor: actor.clone(), counter }).counter,
+        };
+        let mark = |actor: &A, mark: Mark| Mark { upto: counter(actor, mark.upto), ..mark };
+        let marks = |seen: &[Seen<A>]| {
+            seen.iter().map(|it| Seen { run: renaming.unlisted(&it.run), mark: mark(&it.run.actor, it.mark) }).collect()
+        };
+        match (self, renaming.listed(dot)) {
+            (Self::Tally(tally), Some((new, _))) => Self::Tally(Tally { run: new.counter, ..*tally }),
+            (Self::Tally(Tally { run, total, reset }), None) => {
+                Self::Tally(Tally { run: counter(&dot.actor, *run), total: *total, reset: mark(&dot.actor, *reset) })
+            }
+            (Self::Set { at, value, seen }, _) => Self::Set { at: *at, value: *value, seen: marks(seen) },
+            (Self::Reset(seen), _) => Self::Reset(marks(seen)),
+        }
     }
 
     fn revert(place: &mut Edit<'_, Live<A>>, step: [&Live<A>; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {

@@ -3,12 +3,21 @@
 mod align;
 mod assign;
 mod atom;
+mod conflicts;
+mod copy;
 mod creations;
+mod defaults;
 #[cfg(feature = "hub")]
 mod devices;
 mod document;
 mod edit;
+mod follow;
+mod moves;
+mod notes;
+mod observe;
+mod places;
 mod store;
+mod words;
 
 use std::cmp::Reverse;
 
@@ -21,6 +30,8 @@ use crate::types::json::store::Fields;
 use crate::types::register::last;
 use crate::{AwMap, Counter, DotStore, List, PathSegment, Stamped, Text};
 
+pub use conflicts::{Conflict, ConflictKind};
+
 type Atoms<A> = DotFun<A, Stamped<Atom>>;
 
 /// The time of initial values, which is before that of any edit.
@@ -28,9 +39,12 @@ const INITIAL: Hlc = Hlc(0);
 
 /// Any JSON value, nested up to [`MAX_DEPTH`](crate::MAX_DEPTH) levels.
 ///
+/// Every edit shows in the value that its author edited, or was replaced by an edit that had seen it, or is listed as a
+/// [`Conflict`], with what was written.
+///
 /// Objects merge by key as an [`AwMap`], even if two replicas created them concurrently, and arrays as a [`List`]. Of other
 /// concurrent writes to one place, and of arrays or texts that were set concurrently, one is the value and
-/// [`Self::conflicts`] shows them all. Concurrent increments add up. A string is replaced whole, unless it is edited as a
+/// [`Self::all_conflicts`] lists the others. Concurrent increments add up. A string is replaced whole, unless it is edited as a
 /// [`Text`]. An object's keys are in sorted order.
 ///
 /// ```
@@ -72,14 +86,32 @@ impl<A: Actor> Json<A> {
         self.kind().map_or(Value::Null, |atom| self.value_as(atom))
     }
 
-    /// Returns the different values that concurrent writes have left at this place, the winner first. There is one if
-    /// there is no conflict. The next [`set`](crate::Edit::set) replaces them all.
+    /// Returns the different values that this place could have, the one that shows first. There is one if there is no
+    /// conflict. A [`set`](crate::Edit::set) of one of them resolves it. [`Self::all_conflicts`] tells their causes.
     ///
-    /// The last is `null` if the value [is a remnant](Self::is_remnant).
+    /// The last sibling is `null` if the value [is a remnant](Self::is_remnant). For an element that was removed while it was
+    /// edited, there is the array with that element.
     #[must_use]
     pub fn conflicts(&self) -> Vec<Value> {
-        let values = self.kinds().into_iter().flat_map(|it| [vec![self.value_as(it)], self.losing_values(it)]);
-        values.flatten().chain(self.is_remnant().then_some(Value::Null)).collect()
+        [self.siblings(), self.alternatives()].concat()
+    }
+
+    /// Returns the values that concurrent writes have left at this place, the winner first.
+    fn rival_values(&self) -> Vec<Value> {
+        self.kinds().into_iter().flat_map(|it| [vec![self.value_as(it)], self.losing_values(it)]).flatten().collect()
+    }
+
+    fn siblings(&self) -> Vec<Value> {
+        self.rival_values().into_iter().chain(self.is_remnant().then_some(Value::Null)).collect()
+    }
+
+    fn has_rivals(&self) -> bool {
+        let kinds = self.kinds();
+        kinds.len() > 1 || kinds.iter().any(|kind| !self.losing_values(kind).is_empty())
+    }
+
+    fn has_siblings(&self) -> bool {
+        self.is_remnant() || self.has_rivals()
     }
 
     /// Returns whether the value was removed, and holds only what was concurrently edited inside it.
@@ -101,11 +133,12 @@ impl<A: Actor> Json<A> {
         self.array()?.get(index)
     }
 
-    /// Returns the value at a path of names and indexes.
+    /// Returns the value at a path of names, indexes and ids.
     #[must_use]
     pub fn at(&self, path: &[PathSegment]) -> Option<&Self> {
         path.iter().try_fold(self, |place, segment| match segment {
             PathSegment::Index(index) => place.index(*index),
+            PathSegment::Id(id) => place.record(id),
             name => place.key(&name.to_string()),
         })
     }
@@ -128,17 +161,17 @@ impl<A: Actor> Json<A> {
         self.kind() == Some(&Atom::Text)
     }
 
-    /// Returns whether concurrent writes have left different values at this place.
+    /// Returns whether a [conflict](Self::all_conflicts) is listed at this place. O(members and elements).
     #[must_use]
     pub fn has_conflict(&self) -> bool {
-        let kinds = self.kinds();
-        kinds.len() > 1 || self.is_remnant() || kinds.iter().any(|kind| !self.losing_values(kind).is_empty())
+        !self.find_conflicts(false).is_empty()
     }
 
     /// Returns the paths of all places that [have a conflict](Self::has_conflict). O(n).
     #[must_use]
     pub fn paths_with_conflicts(&self) -> Vec<Vec<PathSegment>> {
-        self.paths_where(Self::has_conflict)
+        let paths = self.find_conflicts(true).into_iter().map(|found| (found.path, ()));
+        crate::btree::collect(paths).into_keys().collect()
     }
 
     /// Returns the paths of all texts. O(n).
@@ -154,6 +187,10 @@ impl<A: Actor> Json<A> {
             paths.extend(inner.paths_where(holds).into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
         }
         paths
+    }
+
+    fn atom_dots(&self) -> causal::CausalContext<A> {
+        DotStore::dots(&self.fields.atoms)
     }
 
     fn members(&self) -> impl Iterator<Item = (&String, &Self)> {

@@ -5,6 +5,8 @@
 //! The others, and those of removed items, are *stale*; the next edit of the list removes them.
 
 mod bytes;
+pub(crate) mod conflicts;
+mod defaults;
 #[cfg(feature = "json")]
 pub(crate) mod documents;
 mod index;
@@ -13,8 +15,9 @@ use std::collections::BTreeSet;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
-use crate::kernel::stable::Cut;
+use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::types::list::index::Index;
@@ -23,7 +26,7 @@ use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
 /// A list whose elements are replicated types, and can be edited in place and moved.
 ///
 /// Insertions are ordered as in a [`Seq`]. Of concurrent moves of one element the latest wins, and concurrent edits follow
-/// the element. A removal wins over concurrent moves and edits.
+/// the element. A removal wins over concurrent moves and edits, and those edits are [conflicts](Self::conflicts).
 ///
 /// ```
 /// use crdt::prelude::*;
@@ -132,12 +135,15 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         self.join_and_index(own, delta, theirs);
     }
 
-    /// The concurrent edits of a removed item are garbage too.
+    /// The concurrent edits of a removed item are garbage too, unless conflicts are kept.
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
         self.slots.each_garbage(cut, visit);
         self.items.each_garbage(cut, visit);
         for (id, item) in self.items.entries().iter().filter(|(_, item)| item.present.is_empty()) {
-            if cut.removed.contains(&id.0) && cut.seen.covers(&crate::kernel::twins::held(item)) {
+            if cut.keep == Keep::Nothing
+                && cut.removed.contains(&id.0)
+                && cut.seen.covers(&crate::kernel::twins::held(item))
+            {
                 item.each_stray(&Item::default(), visit);
             }
         }
@@ -164,6 +170,12 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         Some(Self::of(self.slots.renumbered(number)?, self.items.renumbered(number)?))
     }
 
+    fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
+        let name = |id: &ItemId<A>| ItemId(renaming.dot(&id.0));
+        let slots = self.slots.renamed_with(renaming, |slot| Slot { item: name(&slot.item), at: slot.at });
+        Some(Self::of(slots, self.items.copied(|id, item| Some((name(id), item.renamed(renaming)?)))?))
+    }
+
     /// Events and undo leave out what does not show.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
         let slots = if removal.includes_hidden { &self.slots } else { self.view() };
@@ -172,17 +184,17 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         Self::of(slots.removed_by(&delta.slots, removal), items)
     }
 
-    /// An inserted element stays if it still holds something once this replica's part of it is reverted.
+    /// An inserted element stays whole if others have written in it.
     fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
         let ([added, removed], nothing, mut kept) = (step, Item::default(), BTreeSet::new());
         for id in added.items.entries().keys_with(removed.items.entries()) {
             let step = step.map(|it| it.items.entries().get(id).unwrap_or(&nothing));
             let mut item = place.reborrow().into_field(|list| &list.items, |list| &mut list.items).into_at(id.clone());
             let mut value = item.field(|it| &it.value, |it| &mut it.value);
-            S::revert(&mut value, step.map(|it| &it.value), renames)?;
-            if renames.is_undo && !step[0].present.is_empty() && value.current().shows() {
+            if renames.is_undo && !step[0].present.is_empty() && value.has_edits_of_others(&step[0].value) {
                 kept.insert(id);
             } else {
+                S::revert(&mut value, step.map(|it| &it.value), renames)?;
                 let mut present = item.field(|it| &it.present, |it| &mut it.present);
                 DotStore::revert(&mut present, step.map(|it| &it.present), renames)?;
             }

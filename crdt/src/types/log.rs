@@ -73,6 +73,15 @@ impl<A: Actor, V: Clone + PartialEq> DotStore for Log<A, V> {
 
     crate::__by_field!({ entries } agrees join join_delta group visitors shows clear copies removed_by);
 
+    fn renamed(&self, renaming: &crate::internal::Renaming<A>) -> Option<Self> {
+        let mut copy = Self::default();
+        for (dot, stamped) in self.dotted(self.entries.iter()) {
+            let dot = renaming.dot(dot);
+            copy.entries.touch(stamped.at).touch(dot.actor.clone()).insert(dot, stamped.clone());
+        }
+        Some(copy)
+    }
+
     /// An entry is stored under the actor of its dot, so a restored one moves to this actor.
     fn revert(
         place: &mut Edit<'_, Self>,

@@ -79,7 +79,7 @@ impl<K, S> AwMap<K, S> {
     }
 
     /// Returns all entries, packed or not, by ascending key.
-    fn all(&self) -> impl Iterator<Item = (&K, Held<'_, S>)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&K, Held<'_, S>)> {
         let mut plain = self.entries.pairs().map(|(key, store)| (key, Held::Plain(store))).peekable();
         let mut packed =
             self.packed().into_iter().flat_map(|it| it.iter()).map(|(key, it)| (key, Held::Unpacked(it))).peekable();
@@ -91,7 +91,7 @@ impl<K, S> AwMap<K, S> {
 }
 
 /// The store of an entry.
-enum Held<'m, S> {
+pub(crate) enum Held<'m, S> {
     Plain(&'m S),
     Unpacked(S),
 }
@@ -121,11 +121,6 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
         delta.all().all(|(key, theirs)| holds(self.find(key).as_deref().unwrap_or(&nothing), &theirs))
     }
 
-    /// Visits the store of every entry, with visible contents or not.
-    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
-        self.all().for_each(|(_, store)| visit(&store));
-    }
-
     /// Returns the delta that has, under the new name of each key, what `rebased` makes of its entries here and in `theirs`.
     pub(crate) fn rebased(&self, theirs: &Self, name: impl Fn(&K) -> K, rebased: impl Fn(&S, &S) -> S) -> Self {
         let nothing = S::default();
@@ -151,6 +146,12 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     /// Returns the keys that have visible contents, ascending, with their values.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &S)> + '_ {
         self.entries.iter().filter(|(_, store)| store.shows())
+    }
+
+    /// Visits the store of every entry, with visible contents or not.
+    #[cfg(feature = "json")]
+    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
+        self.all().for_each(|(_, store)| visit(&store));
     }
 
     /// Returns the number of keys. O(n).

@@ -235,6 +235,10 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
         Self::touching(self.scores.part(dots))
     }
 
+    fn renamed(&self, renaming: &crate::internal::Renaming<A>) -> Option<Self> {
+        self.scores.renamed(renaming).map(Self::touching)
+    }
+
     fn latest(&self) -> Hlc {
         self.scores.latest()
     }

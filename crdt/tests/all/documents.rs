@@ -57,7 +57,11 @@ impl Replica for Own {
             it.key("text").set_text("i")
         };
         match command {
-            DocumentCommand::Initialize => assert!(self.replica.initialize(initial).unwrap()),
+            DocumentCommand::Initialize => {
+                assert!(self.replica.initialize(initial).unwrap());
+                // Other replicas get the defaults with an edit.
+                self.replica.edit(|it| it.key("opened").set(true)).unwrap();
+            }
             _ => self.replica.edit(change).unwrap(),
         }
     }

@@ -12,13 +12,14 @@ use serde_json::json;
 
 /// A node with one document, which is stored as its parts.
 #[derive(Default)]
-struct Node {
-    hub: Hub,
+pub(crate) struct Node {
+    pub(crate) hub: Hub,
     parts: Vec<Vec<u8>>,
+    pub(crate) author: Author,
 }
 
 impl Node {
-    fn store(&mut self, part: Part) {
+    pub(crate) fn store(&mut self, part: Part) {
         match part {
             Part::Changes(part) => self.parts.push(part),
             Part::Snapshot => self.parts = vec![self.hub.snapshot()],
@@ -26,7 +27,7 @@ impl Node {
         }
     }
 
-    fn load(&mut self) {
+    pub(crate) fn load(&mut self) {
         self.hub.load(&self.parts.iter().map(Vec::as_slice).collect::<Vec<_>>()).unwrap();
     }
 
@@ -37,7 +38,10 @@ impl Node {
             _ => match subscription.receive(message) {
                 Ok(Task::Push(push)) => {
                     let answer = match self.hub.push(&Request::from_bytes(&push).unwrap()) {
-                        Ok((part, answer)) => (self.store(part), answer).1,
+                        Ok((part, answer)) => {
+                            let repair = self.hub.repair(&mut self.author, 1).unwrap();
+                            (self.store(part.and(repair)), answer).1
+                        }
                         Err(problem) => (self.load(), problem.to_answer()).1,
                     };
                     answers = subscription.answered(&answer);
@@ -56,7 +60,10 @@ impl Node {
     }
 
     /// Connects a device, and returns all messages up and down until both are silent.
-    fn sync(&mut self, device: &mut Device<impl crdt::Storage, impl Content>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
+    pub(crate) fn sync(
+        &mut self,
+        device: &mut Device<impl crdt::Storage, impl Content>,
+    ) -> (Subscription, [Vec<Vec<u8>>; 2]) {
         device.connect(b"k");
         let mut subscription = Subscription::default();
         let messages = self.carry(device, &mut subscription);

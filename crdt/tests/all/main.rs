@@ -9,6 +9,7 @@ mod harness;
 mod hub;
 mod laws;
 mod named_specs;
+mod no_edit_lost;
 mod rules;
 mod sequences;
 mod stored;

@@ -23,6 +23,8 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn store(&mut self) -> Result<(), DeviceError> {
+        // Another holder's merges may have met the deferred edits.
+        self.repair()?;
         Ok(self.durable.history().map(drop)?)
     }
 
@@ -66,9 +68,10 @@ impl<T: Storage, C: Content> Device<T, C> {
         let (forks, replaced) = ([(*self.durable.actor(), deferral.last_dot + 1)].into(), &deferral.replaced);
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
         let ours = Ours { state, history, unsent: Vec::new(), replaced };
-        let rebased = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
+        let (rebased, findings) = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
         self.durable.take_log(stored.durable);
         self.replace(rebased, (actor, stored.note), false)?;
+        *self.durable.findings() = findings;
         Ok(true)
     }
 

@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use causal::{ActorId, CausalContext};
 
+use crate::bytes::defaults;
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::{Device, Peer, Status};
-use crate::hub::message::{Change, Down, Up, Version};
+use crate::hub::message::{Change, Down, Secret, Up, Version};
 use crate::hub::note::Note;
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::rebase::Ours;
+use crate::kernel::repair::Findings;
 use crate::sync::history::Update;
 use crate::{Delta, Digest, Patch, State, Storage, SyncError, Syncable as _};
+
+/// The secret of the actor of default values.
+const DEFAULTS_SECRET: Secret = *b"defaults\0\0\0\0\0\x24\xf0\x01";
 
 /// The state of a connection.
 #[derive(Default)]
@@ -82,7 +87,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         let open = Up::Open(key, self.note.lives.clone(), expected.clone(), C::IS_TYPED);
         let presence = Some(Up::Presence(&self.presence)).filter(|_| !self.presence.is_empty());
         let outbox = [open].iter().chain(&presence).map(Up::to_bytes).collect();
-        let is_initial = self.note.lives.is_empty() && self.unsent() == 1 && self.durable.latest().0 == 0;
+        let is_initial = self.note.lives.is_empty() && self.unsent() == 1 && self.durable.state().latest().0 == 0;
         let initial =
             Some(expected.clone()).filter(|it| is_initial && it.actors().all(|actor| it.of(actor).at_ms == 0));
         self.link = Some(Link { outbox, expected, initial, ..Link::default() });
@@ -123,6 +128,10 @@ impl<T: Storage, C: Content> Device<T, C> {
                 link.outbox.push(Up::Prove(*secret).to_bytes());
             }
         }
+        // Nodes of 0.3.0 accept the dots of default values only from a device that has proved their actor.
+        if self.durable.state().context().of(&defaults::ACTOR).is_some() && link.proved.insert(defaults::ACTOR) {
+            link.outbox.push(Up::Prove(DEFAULTS_SECRET).to_bytes());
+        }
         let refills = own.actors().any(|actor| !self.note.secrets.contains_key(actor));
         let mut theirs = history.version.only(|actor| own.of(actor).count == 0);
         theirs.join(stored);
@@ -153,10 +162,13 @@ impl<T: Storage, C: Content> Device<T, C> {
                 _ => drop(link.problem.get_or_insert(problem)),
             }
         }
+        if let Err(why) = self.repair() {
+            link.problem.get_or_insert(SyncError::from(why).into());
+        }
         if let Some(stored) = link.stored.as_ref().filter(|_| link.rebase != Rebasing::Waiting) {
             self.confirmed = self.count_own(stored);
         }
-        let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
+        let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor) || *actor == defaults::ACTOR;
         if let Some(name) = self.durable.other_type(&is_own).filter(|_| self.confirmed == 0) {
             link.problem = Some(
                 ProblemKind::WrongType
@@ -281,11 +293,12 @@ impl<T: Storage, C: Content> Device<T, C> {
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
         let own = history.recent.iter().filter(|change| self.note.secrets.contains_key(&change.actor));
         let unsent = own.clone().skip(own.count().saturating_sub(self.unsent() as usize)).collect();
-        let rebased = match self.has_unwanted_initial(&version, link) {
-            true => (theirs, version.clone()),
+        let (rebased, findings) = match self.has_unwanted_initial(&version, link) {
+            true => ((theirs, version.clone()), Findings::default()),
             false => Ours { state, history, unsent, replaced: &[] }.onto(theirs, version.clone(), actor),
         };
         self.replace(rebased, (actor, Note { confirmed: 0, ..self.note.clone() }), false).map_err(failed)?;
+        *self.durable.findings() = findings;
         self.confirmed = self.count_own(&version);
         (link.stored, link.initial, link.is_waiting, link.rebase) = (None, None, false, Rebasing::Done);
         link.expected = self.version().clone();

@@ -25,6 +25,11 @@ const ALIVE: u8 = 1;
 const CONTINUES: u8 = 2;
 
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
+        let twins = walk.leaf(self, stored);
+        stored[0].filter(|_| !twins.is_empty()).into_iter().for_each(|it| walk.follow(&it.anchored_on(&twins)));
+    }
+
     const HAS_TREES: bool = true;
 
     fn name(out: &mut String) {

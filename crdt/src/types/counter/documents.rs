@@ -1,16 +1,22 @@
 //! The entries that only the counter of a JSON number has. A plain counter ignores them.
 //!
 //! An assignment holds the bits of a float: the sum of an actor's amounts beyond the digits of a [`Decimal`]. A reset without
-//! marks says that the increments were made on a number that had been set.
+//! marks says that the increments were made on a number that had been set. One whose marks have seen no event is a *label*.
 
 use causal::{Actor, Dot, Hlc};
 
 #[cfg(feature = "hub")]
 use crate::kernel::rebase::Rebase;
+use crate::kernel::renaming::Renaming;
 use crate::types::counter::{Contribution, Counter};
-use crate::{Decimal, Edit, Error};
+use crate::{Decimal, Edit, Error, Payload as _, Seen};
 #[cfg(feature = "hub")]
-use crate::{Mark, Seen, Tally};
+use crate::{Mark, Tally};
+
+fn label_in<A>(entry: &Contribution<A>) -> Option<&[Seen<A>]> {
+    let Contribution::Reset(marks) = entry else { return None };
+    marks.first().is_some_and(|first| first.mark.upto == 0).then_some(marks)
+}
 
 fn remainder_in<A>(entry: &Contribution<A>) -> Option<f64> {
     let Contribution::Set { value, .. } = entry else { return None };
@@ -22,6 +28,37 @@ fn run_of<A: Actor>(dot: &Dot<A>, entry: &Contribution<A>) -> Option<Dot<A>> {
 }
 
 impl<A: Actor> Counter<A> {
+    pub(crate) fn labels(&self) -> impl Iterator<Item = (&Dot<A>, &[Seen<A>])> {
+        self.live.iter().filter_map(|(dot, entry)| Some((dot, label_in(entry)?)))
+    }
+
+    /// Iterates over the dots of the resets and labels.
+    pub(crate) fn resets(&self) -> impl Iterator<Item = &Dot<A>> {
+        self.live.iter().filter(|(_, entry)| entry.is_hidden()).map(|(dot, _)| dot)
+    }
+
+    /// Iterates over the dots of the tallies, each with the first dot of its run.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Dot<A>, Dot<A>)> {
+        self.live.iter().filter_map(|(dot, entry)| Some((dot.clone(), run_of(dot, entry)?)))
+    }
+
+    pub(crate) fn entries(&self) -> usize {
+        self.live.len()
+    }
+
+    /// Returns a copy under other dots, with what `label` makes of each label.
+    pub(crate) fn renamed_with(
+        &self,
+        renaming: &Renaming<A>,
+        label: impl Fn(&[Seen<A>]) -> Option<Vec<Seen<A>>>,
+    ) -> Self {
+        let copy = |(dot, entry): (&Dot<A>, &Contribution<A>)| match label_in(entry) {
+            Some(marks) => Some((renaming.dot(dot), Contribution::Reset(label(marks)?))),
+            None => Some((renaming.dot(dot), entry.renamed(dot, renaming))),
+        };
+        Self { live: self.live.iter().filter_map(copy).collect() }
+    }
+
     /// Returns the sum beyond the digits of [`Self::exact`], if the number must be a float.
     pub(crate) fn remainder(&self) -> Option<f64> {
         self.live.iter().filter_map(|(_, entry)| remainder_in(entry)).reduce(|sum, it| sum + it)
@@ -29,7 +66,7 @@ impl<A: Actor> Counter<A> {
 
     /// Returns whether the increments were made on more than is left: on a number that was set, or on earlier increments.
     pub(crate) fn had_base(&self) -> bool {
-        let marks = || self.live.iter().flat_map(|(_, entry)| entry.seen());
+        let marks = || self.live.iter().flat_map(|(_, entry)| entry.seen()).filter(|seen| seen.mark.upto > 0);
         self.live.iter().any(|(dot, entry)| match entry {
             Contribution::Reset(marks) => marks.is_empty(),
             _ => run_of(dot, entry).is_some_and(|run| marks().any(|seen| seen.run == run)),
@@ -38,6 +75,24 @@ impl<A: Actor> Counter<A> {
 }
 
 impl<A: Actor> Edit<'_, Counter<A>> {
+    pub(crate) fn add_label(&mut self, marks: Vec<Seen<A>>) -> Result<(), Error<A>> {
+        self.field(|counter| &counter.live, |counter| &mut counter.live).mint(|_| Contribution::Reset(marks)).map(drop)
+    }
+
+    pub(crate) fn remove_label(&mut self, dot: Dot<A>) {
+        self.field(|counter| &counter.live, |counter| &mut counter.live).supersede(dot);
+    }
+
+    /// Like [`Self::clear`], and keeps the labels that `stays` selects.
+    pub(crate) fn clear_except(&mut self, stays: impl Fn(&[Seen<A>]) -> bool) -> Result<(), Error<A>> {
+        let mut place = self.field(|counter| &counter.live, |counter| &mut counter.live);
+        Contribution::check_seen(&place)?;
+        let reset = Contribution::cleared(place.live()).filter(|_| !place.session.is_erasing);
+        let new = reset.map(|reset| place.mint(|_| reset)).transpose()?;
+        place.discard(|dot, entry| Some(dot) != new.as_ref() && !label_in(entry).is_some_and(&stays));
+        Ok(())
+    }
+
     /// Adds an amount with a remainder, to a number that has or has not been set.
     pub(crate) fn add_to(&mut self, has_base: bool, amount: Decimal, remainder: Option<f64>) -> Result<(), Error<A>> {
         let actor = self.actor().clone();
@@ -96,6 +151,12 @@ impl<A: Actor> Counter<A> {
         let (mut delta, mut uncounted) = (Self { live: rebase.place(&self.live) }, None);
         for (dot, entry) in self.live.iter() {
             let Some(new) = rebase.new_name(dot) else { continue };
+            if let Some(marks) = label_in(entry) {
+                let renamed = |it: &Seen<A>| Seen { run: rebase.new_name(&it.run).unwrap_or(it.run.clone()), ..*it };
+                delta.live.retain(|other, _| *other != new);
+                delta.live.insert(new, Contribution::Reset(marks.iter().map(renamed).collect()));
+                continue;
+            }
             let Some((run, Contribution::Tally(tally))) = run_of(dot, entry).zip(Some(entry)) else {
                 if !entry.seen().is_empty() {
                     let marks: Vec<_> = entry.seen().iter().filter(|seen| is_shared(seen)).cloned().collect();

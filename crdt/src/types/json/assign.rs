@@ -5,13 +5,23 @@ use std::borrow::Cow;
 use causal::Actor;
 use serde_json::{Map, Value};
 
+use crate::kernel::renaming::{after, push_pair};
+use crate::kernel::undo::Renames;
 use crate::types::json::align;
 use crate::types::json::atom::Atom;
+use crate::types::json::conflicts::ConflictKind;
+use crate::types::json::moves::{Arrivals, key_of};
+use crate::types::json::notes::{Kind, Note};
 use crate::types::list::documents::Origin;
 use crate::{DotStore as _, Edit, Error, Json, List};
 
+/// The number of replacements of an array of scalars across which a concurrent removal is applied.
+const MAX_KEPT_NOTES: usize = 256;
+/// The dots of a new element that is a scalar: its id, its slot and its atom.
+const SCALAR_DOTS: u64 = 3;
+
 impl<A: Actor> Json<A> {
-    fn equals(&self, value: &Value) -> bool {
+    pub(super) fn equals(&self, value: &Value) -> bool {
         match (self.kind(), value) {
             (Some(Atom::Object), Value::Object(all)) => {
                 all.iter().all(|(key, value)| self.key(key).is_some_and(|member| member.equals(value)))
@@ -33,27 +43,66 @@ impl<A: Actor> Json<A> {
     fn is_scalar(&self) -> bool {
         !matches!(self.kind(), Some(Atom::Object | Atom::Array | Atom::Text)) && !self.fields.increments.shows()
     }
+
+    /// Returns whether it is a record, and a value is one with another id. A member `key` is too often something else.
+    fn is_other_record(&self, value: &Value) -> bool {
+        let differs = |name: &&str| self.key(name).zip(value.get(name)).is_some_and(|(old, new)| !old.equals(new));
+        align::ID_NAMES.iter().filter(|name| **name != "key").any(differs)
+    }
 }
 
 impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// Sets the value. If it is a container or text that stays one, only the differences are written.
     ///
     /// Equal parts keep their identity and any concurrent edits, and stay texts or counters. A string that is set over a text
-    /// edits the text. Elements are matched by equality, then by a member `id`, `_id`, `uuid` or `key`, then by a
-    /// string member that only one has, and then by position.
-    /// An array of scalars is replaced whole if it differs: of concurrent ones, one shows and the others are
-    /// [conflicts](Json::conflicts).
+    /// replaces the words that differ. A record is identified by a member `id`, `_id`, `uuid` or `key`, also if it
+    /// [moves](Self::move_value) to another array or object. Others are matched by equality, and then by what they have kept.
+    /// Where that is a guess, a concurrent edit is a [conflict](Json::all_conflicts).
+    ///
+    /// An array of scalars gets the inserts and removals that make the difference. If elements are replaced, so is the whole
+    /// array: of concurrent ones, one shows and the others are its siblings.
+    ///
+    /// It resolves the conflicts of this place, except removed elements that the value does not choose.
     ///
     /// # Errors
     /// [`Error::TooDeep`]; [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn set(&mut self, value: impl Into<Value>) -> Result<(), Error<A>> {
         let value = value.into();
-        let kind = if value.is_string() { Atom::Text } else { Atom::of(&value) };
-        let is_container = matches!(kind, Atom::Object | Atom::Array | Atom::Text);
-        self.or_fail_all(|place| match is_container && place.kind().as_ref() == Some(&kind) {
-            true => place.assign_named(&kind, &value),
-            false => place.replace(&value, None),
-        })
+        self.or_fail_all(|place| place.write(&value))
+    }
+
+    pub(super) fn write(&mut self, value: &Value) -> Result<(), Error<A>> {
+        let kind = if value.is_string() { Atom::Text } else { Atom::of(value) };
+        if !matches!(kind, Atom::Object | Atom::Array | Atom::Text) || self.kind().as_ref() != Some(&kind) {
+            return self.clear().and_then(|()| self.fill(value, None));
+        }
+        let mut old = self.contents();
+        self.drop_chosen_conflicts(&old, value)?;
+        // Two replicas that each kept another sibling in place would remove both.
+        let replaces = old.has_siblings() && (kind != Atom::Object || old.kinds().len() > 1);
+        if old.has_siblings() && !replaces {
+            self.put(Atom::Object)?;
+        } else if !replaces && old.equals(value) {
+            return Ok(());
+        }
+        let arrivals = &mut self.depart_for(&old, value)?;
+        if !arrivals.is_empty() {
+            old = Cow::Owned(self.current());
+        }
+        if replaces { self.replace(value, Some(&old), arrivals) } else { self.assign(&old, value, arrivals) }?;
+        debug_assert!(arrivals.is_empty(), "every record that has left arrives");
+        Ok(())
+    }
+
+    fn drop_chosen_conflicts(&mut self, old: &Json<A>, value: &Value) -> Result<(), Error<A>> {
+        let mut found = old.find_conflicts(false);
+        found.retain(|it| {
+            !it.address.is_empty() || !matches!(it.kind, ConflictKind::Siblings | ConflictKind::RemovedMember)
+        });
+        let is_chosen = !found.is_empty() && (old.equals(value) || old.alternatives().contains(value));
+        // The root is set by backends that have seen none of them.
+        let is_chosen = is_chosen && (self.depth > 0 || old.is_array());
+        found.iter().filter(|it| it.address.is_empty() || is_chosen).try_for_each(|it| self.drop_conflict(it))
     }
 
     /// Replaces the value with a text, which replicas can then edit together through [`Self::text`]. Of texts that are set
@@ -66,7 +115,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     }
 
     /// Returns the contents, including this edit's changes. It copies them only if there are such changes.
-    fn contents(&mut self) -> Cow<'e, Json<A>> {
+    pub(super) fn contents(&mut self) -> Cow<'e, Json<A>> {
         self.delta.list();
         match self.base.filter(|_| self.is_untouched()) {
             Some(base) => Cow::Borrowed(base),
@@ -74,94 +123,148 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         }
     }
 
-    /// Sets a container or text that has this kind already, and replaces its siblings.
-    fn assign_named(&mut self, kind: &Atom, value: &Value) -> Result<(), Error<A>> {
-        let old = self.contents();
-        if !old.has_conflict() {
-            return if old.equals(value) { Ok(()) } else { self.assign(&old, value) };
+    /// Writes a member or an element, which may be a record that has left another place.
+    fn assign_inner(
+        &mut self,
+        [old, like]: [Option<&Json<A>>; 2],
+        (value, is_member): (&Value, bool),
+        arrivals: &mut Arrivals<A>,
+    ) -> Result<(), Error<A>> {
+        if let Some(departure) = arrivals.remove(&key_of(value)) {
+            let moved = self.arrive(departure, is_member)?;
+            return if moved.equals(value) { Ok(()) } else { self.assign(&moved, value, arrivals) };
         }
-        // Two replicas that each kept another sibling in place would remove both.
-        if *kind != Atom::Object || old.kinds().len() > 1 {
-            return self.replace(value, Some(&old));
+        match old {
+            Some(old) => self.assign(old, value, arrivals),
+            None => self.fill_with(value, like, arrivals),
         }
-        self.put(Atom::Object).and_then(|()| self.assign(&old, value))
     }
 
     /// Writes the differences between the old contents and another value.
-    fn assign(&mut self, old: &Json<A>, value: &Value) -> Result<(), Error<A>> {
+    fn assign(&mut self, old: &Json<A>, value: &Value, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
         let is_done = match (old.kind(), value) {
             _ if self.session.too_deep => return Err(Error::TooDeep),
-            (Some(Atom::Object), Value::Object(members)) => self.assign_members(old, members).map(|()| true)?,
-            (Some(Atom::Array), Value::Array(elements)) => self.assign_elements(old, elements)?,
-            (Some(Atom::Text), Value::String(string)) => self.assign_characters(old, string)?,
+            (Some(Atom::Object), Value::Object(members)) => {
+                if self.depth > 0 && old.is_other_record(value) {
+                    self.note_guess(old)?;
+                }
+                self.assign_members(old, members, arrivals).map(|()| true)?
+            }
+            (Some(Atom::Array), Value::Array(elements)) => self.assign_elements(old, elements, arrivals)?,
+            (Some(Atom::Text), Value::String(string)) => self.assign_words(old, string)?,
             _ => false,
         };
-        if is_done { Ok(()) } else { self.replace(value, Some(old).filter(|old| old.is_text())) }
+        if is_done { Ok(()) } else { self.replace(value, Some(old).filter(|old| old.is_text()), arrivals) }
     }
 
-    fn assign_members(&mut self, old: &Json<A>, members: &Map<String, Value>) -> Result<(), Error<A>> {
-        old.members().filter(|(key, _)| !members.contains_key(*key)).try_for_each(|(key, _)| self.remove(key))?;
+    /// Notes that the value which replaces this one may be another record.
+    pub(super) fn note_guess(&mut self, old: &Json<A>) -> Result<(), Error<A>> {
+        let Some(note) = self.new_note(Kind::Guessed)? else { return Ok(()) };
+        old.notes(&[Kind::Guessed]).into_iter().for_each(|(dot, _)| self.remove_note(dot));
+        self.put_note(&Note { dots: old.edits_among(&old.dots()), ..note })
+    }
+
+    fn assign_members(
+        &mut self,
+        old: &Json<A>,
+        members: &Map<String, Value>,
+        arrivals: &mut Arrivals<A>,
+    ) -> Result<(), Error<A>> {
+        old.members()
+            .filter(|(key, _)| !members.contains_key(*key))
+            .try_for_each(|(key, _)| self.members().remove(key))?;
         members.iter().try_for_each(|(key, value)| match old.key(key) {
             Some(member) if member.equals(value) => Ok(()),
-            Some(member) => self.key(key).assign(member, value),
-            None => self.key(key).fill(value, None),
+            member => self.key(key).assign_inner([member, None], (value, true), arrivals),
         })
     }
 
     /// Returns `false`, and writes nothing, if the array must be replaced whole.
-    fn assign_elements(&mut self, old: &Json<A>, values: &[Value]) -> Result<bool, Error<A>> {
-        let old: Vec<&Json<A>> = old.elements().collect();
-        if old.iter().all(|it| it.is_scalar()) && !values.iter().any(|it| it.is_object() || it.is_array()) {
-            return Ok(false);
+    fn assign_elements(
+        &mut self,
+        array: &Json<A>,
+        values: &[Value],
+        arrivals: &mut Arrivals<A>,
+    ) -> Result<bool, Error<A>> {
+        let old: Vec<&Json<A>> = array.elements().collect();
+        let has_scalars =
+            old.iter().all(|it| it.is_scalar()) && !values.iter().any(|it| it.is_object() || it.is_array());
+        let found = if has_scalars { align::scalars(&old, values) } else { align::elements(&old, values) };
+        let has_arrival = values.iter().any(|value| arrivals.contains_key(&key_of(value)));
+        if found.is_replacement && !has_arrival {
+            let keeps = found.origins.iter().any(|origin| *origin != Origin::New);
+            return if keeps { self.replace_scalars(array, values, &found.origins).map(|()| true) } else { Ok(false) };
         }
-        let origins = align::elements(&old.iter().map(|it| it.to_value()).collect::<Vec<_>>(), values);
-        if origins.iter().all(|origin| *origin == Origin::New) {
-            return Ok(false);
-        }
-        let before = |index: usize| origins[index].index().map(|index| old[index]);
+        let before = |index: usize| found.origins[index].index().map(|index| old[index]);
         let is_equal = |index| before(index).is_some_and(|element| element.equals(&values[index]));
-        let write = |index, place: &mut Edit<'_, Json<A>>| match before(index) {
-            Some(element) => place.assign(element, &values[index]),
-            None => place.fill(&values[index], None),
+        let write = |index, place: &mut Edit<'_, Json<A>>| {
+            before(index).filter(|_| found.is_guess[index]).map_or(Ok(()), |old| place.note_guess(old))?;
+            place.assign_inner([before(index), None], (&values[index], false), arrivals)
         };
-        self.array().rearrange(&origins, is_equal, write).map(|()| true)
+        self.array().rearrange(&found.origins, is_equal, write).map(|()| true)
     }
 
-    /// Returns `false`, and writes nothing, if the texts have too little in common.
-    fn assign_characters(&mut self, old: &Json<A>, string: &str) -> Result<bool, Error<A>> {
-        let old: Vec<char> = old.text().into_iter().flat_map(|text| text.characters().iter().copied()).collect();
-        let new: Vec<char> = string.chars().collect();
-        let splices = align::characters(&old, &new);
-        let kept = old.len() - splices.iter().map(|(removed, _)| removed.len()).sum::<usize>();
-        if 2 * kept <= old.len().min(new.len()) {
-            return Ok(false);
+    /// Replaces an array of scalars, and notes which elements it has kept. A concurrent removal of one then removes it again.
+    fn replace_scalars(&mut self, old: &Json<A>, values: &[Value], origins: &[Origin]) -> Result<(), Error<A>> {
+        self.replace(&values.into(), None, &mut Arrivals::new())?;
+        let (Some(mut note), Some(list)) = (self.new_note(Kind::Kept)?, old.array()) else { return Ok(()) };
+        (note.len, note.other) = (SCALAR_DOTS, old.atom_dots());
+        for (index, origin) in origins.iter().enumerate() {
+            for dot in origin.index().and_then(|from| list.id_at(from)).into_iter().flat_map(|id| list.presence_of(id))
+            {
+                note.dots.insert(dot.clone());
+                push_pair(&mut note.pairs, dot.clone(), 1, self.list().id_at(index)?);
+            }
         }
-        let mut text = self.text();
-        for (removed, inserted) in splices.into_iter().rev() {
-            text.remove(removed.clone())?;
-            text.characters().insert(removed.start, new[inserted].iter().copied())?;
-        }
-        Ok(true)
+        let earlier = old.notes(&[Kind::Kept]);
+        let oldest = earlier.iter().min_by_key(|(_, note)| note.at).filter(|_| earlier.len() >= MAX_KEPT_NOTES);
+        oldest.into_iter().for_each(|(dot, _)| self.remove_note(dot));
+        self.put_note(&note)
     }
 
-    fn replace(&mut self, value: &Value, like: Option<&Json<A>>) -> Result<(), Error<A>> {
-        self.clear().and_then(|()| self.fill(value, like))
+    /// Notes which elements the undo of such a replacement has kept.
+    pub(super) fn revert_kept(&mut self, added: &Json<A>, renames: &Renames<A>) -> Result<(), Error<A>> {
+        for (_, forth) in added.notes(&[Kind::Kept]) {
+            let (names, Some(mut back)) = (renames.with_pending(), self.new_note(Kind::Kept)?) else { continue };
+            (back.len, back.other) = (1, added.atom_dots().dots().map(|dot| renames.latest(&dot)).collect());
+            let pairs = forth
+                .pairs
+                .iter()
+                .flat_map(|(old, len, new)| (0..*len).map(move |at| [old, new].map(|it| after(it, at))));
+            for [old, new] in pairs {
+                back.dots.insert(renames.latest(&new));
+                push_pair(&mut back.pairs, renames.latest(&new), 1, names.latest(&old));
+            }
+            self.put_note(&back)?;
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
+        self.clear().and_then(|()| self.fill_with(value, like, arrivals))
     }
 
     /// Writes a value to an empty place. A string becomes a text where `like` has one.
     pub(super) fn fill(&mut self, value: &Value, like: Option<&Json<A>>) -> Result<(), Error<A>> {
+        self.fill_with(value, like, &mut Arrivals::new())
+    }
+
+    fn fill_with(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
         match value {
             _ if self.session.too_deep => Err(Error::TooDeep),
             Value::String(string) if like.is_some_and(Json::is_text) => self.fill_text(string),
             Value::Array(all) => self.create(Atom::Array, |place| {
                 all.iter().enumerate().try_for_each(|(index, element)| {
-                    place.list().insert(index)?.fill(element, like.and_then(|it| it.index(index)))
+                    let like = like.and_then(|it| it.index(index));
+                    place.list().insert(index)?.assign_inner([None, like], (element, false), arrivals)
                 })
             }),
             Value::Object(all) => {
                 self.put(Atom::Object)?;
-                all.iter()
-                    .try_for_each(|(key, it)| self.members().at(key).fill(it, like.and_then(|like| like.key(key))))
+                all.iter().try_for_each(|(key, member)| {
+                    let like = like.and_then(|it| it.key(key));
+                    self.members().at(key).assign_inner([None, like], (member, true), arrivals)
+                })
             }
             scalar => self.put(Atom::of(scalar)),
         }
@@ -172,7 +275,11 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     }
 
     /// Writes contents between the two atoms of a [creation](super::creations).
-    fn create(&mut self, kind: Atom, fill: impl FnOnce(&mut Self) -> Result<(), Error<A>>) -> Result<(), Error<A>> {
+    pub(super) fn create(
+        &mut self,
+        kind: Atom,
+        fill: impl FnOnce(&mut Self) -> Result<(), Error<A>>,
+    ) -> Result<(), Error<A>> {
         self.put(kind.clone())?;
         fill(self)?;
         self.put(kind)

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use causal::{Actor, CausalContext, Dot, Hlc, Run};
 use serde_json::Value;
 
+use crate::kernel::renaming::FIRST_DEFAULT;
 use crate::types::json::atom::Atom;
 use crate::types::json::{Atoms, INITIAL, Json};
 use crate::{DotStore as _, List, Text};
@@ -34,7 +35,7 @@ impl<A: Actor> Creation<A> {
         (self.first_atom < *dot && *dot < self.last_atom).then(|| dot.counter - self.first_atom.counter - 1)
     }
 
-    fn dots(&self) -> CausalContext<A> {
+    pub(super) fn dots(&self) -> CausalContext<A> {
         let (mut dots, first) = (CausalContext::new(), self.first());
         if self.len() > 0 {
             dots.insert_run(first.actor, Run { first: first.counter, last: self.last_atom.counter - 1 });
@@ -68,8 +69,8 @@ pub(super) struct Rivals<A> {
     winner: Option<usize>,
 }
 
-/// The elements that a creation owns: for each, its offset, its index among all, and its value unless that was edited.
-type Owned<T> = Vec<(u64, usize, Option<T>)>;
+/// The elements that a creation owns: for each, its offset, its index among all, and its value without what edits have added.
+type Owned<T> = Vec<(u64, usize, T)>;
 
 impl<A: Actor> Rivals<A> {
     fn of(atoms: &Atoms<A>, kind: &Atom) -> Option<Self> {
@@ -117,9 +118,14 @@ impl<A: Actor> Rivals<A> {
     }
 
     /// Returns the hidden dots for each loser that is a sibling, the latest first. One that nobody has edited is none if it is
-    /// an initial value, or what the winner was before its edits.
-    fn siblings<T: PartialEq>(&self, owned: impl Fn(&Creation<A>) -> Owned<T>) -> Vec<CausalContext<A>> {
-        let winner = self.winner.map(|at| (self.creations[at].len(), owned(&self.creations[at])));
+    /// an initial value, or surely what the winner was before its edits: `is_whole` says whether those have only added.
+    fn siblings<T: PartialEq>(
+        &self,
+        owned: impl Fn(&Creation<A>) -> Owned<T>,
+        is_whole: impl Fn(&Creation<A>) -> bool,
+    ) -> Vec<CausalContext<A>> {
+        let winner =
+            self.winner.map(|at| &self.creations[at]).filter(|it| is_whole(it)).map(|it| (it.len(), owned(it)));
         let is_copy = |it: &Creation<A>| {
             winner.as_ref().is_some_and(|(len, contents)| *len == it.len() && is_part_of(contents, &owned(it)))
         };
@@ -130,9 +136,9 @@ impl<A: Actor> Rivals<A> {
     }
 }
 
-/// Returns whether each unedited element is also in the contents of an unedited creation, at the same offset.
+/// Returns whether each element is also in the contents of an unedited creation, at the same offset.
 fn is_part_of<T: PartialEq>(part: &Owned<T>, whole: &Owned<T>) -> bool {
-    part.iter().filter(|(.., value)| value.is_some()).all(|(offset, _, value)| {
+    part.iter().all(|(offset, _, value)| {
         whole.binary_search_by_key(offset, |(offset, ..)| *offset).is_ok_and(|at| whole[at].2 == *value)
     })
 }
@@ -145,14 +151,23 @@ fn holds_only<A: Actor>(element: &Json<A>, creation: &Creation<A>) -> bool {
 
 fn owned_elements<A: Actor>(list: &List<Json<A>>, creation: &Creation<A>) -> Owned<Value> {
     let owned = list.all_elements().enumerate().filter_map(|(index, (dot, element))| {
-        Some((creation.offset_of(dot)?, index, holds_only(element, creation).then(|| element.to_value())))
+        let original = || {
+            let mut original = Json::default();
+            original.join(&CausalContext::new(), &element.part(&creation.dots()), &creation.dots());
+            original.to_value()
+        };
+        Some((
+            creation.offset_of(dot)?,
+            index,
+            if holds_only(element, creation) { element.to_value() } else { original() },
+        ))
     });
     owned.collect()
 }
 
 fn owned_characters<A: Actor>(text: &Text<A>, creation: &Creation<A>) -> Owned<char> {
     let all = text.characters().dotted().enumerate();
-    all.filter_map(|(index, (dot, character))| Some((creation.offset_of(&dot)?, index, Some(*character)))).collect()
+    all.filter_map(|(index, (dot, character))| Some((creation.offset_of(&dot)?, index, *character))).collect()
 }
 
 /// The rivals of a text, and a copy of it without the hidden characters.
@@ -227,6 +242,10 @@ impl<A: Actor> Json<A> {
         let (list, old) = (self.fields.array.or_empty(), old.filter(|old| old.is_same_as(&rivals)));
         let is_edited = |(at, creation): (usize, &Creation<A>)| {
             let dots = creation.dots();
+            // The atoms of a default array enclose the dots of all defaults, also of those at other places.
+            if creation.first_atom.counter >= FIRST_DEFAULT {
+                return list.all_elements().any(|(dot, element)| dots.contains(dot) && !holds_only(element, creation));
+            }
             let (Some(old), Some((own, delta, theirs))) = (&old, merged) else { return !list.is_intact(&dots) };
             let (named, delta) = (theirs.intersection(&dots), delta.fields.array.or_empty());
             let mut touched = list.elements_in(&delta).filter(|(dot, _)| dots.contains(dot)).peekable();
@@ -255,11 +274,15 @@ impl<A: Actor> Json<A> {
             placed.filter(|(dot, _)| !hidden.contains(dot)).map(|(_, it)| it).collect::<String>().into()
         };
         let values: Vec<Value> = match (kind, self.views.as_ref().and_then(|views| views.array.as_ref())) {
-            (Atom::Array, Some(rivals)) => {
-                rivals.siblings(|it| owned_elements(&list, it)).into_iter().map(array).collect()
-            }
+            (Atom::Array, Some(rivals)) => rivals
+                .siblings(|it| owned_elements(&list, it), |it| list.dots().covers(&it.dots()))
+                .into_iter()
+                .map(array)
+                .collect(),
             (Atom::Text, _) => {
-                let siblings = self.text_view().map(|view| view.rivals.siblings(|it| owned_characters(&text, it)));
+                let is_whole = |it: &Creation<A>| text.dots().covers(&it.dots());
+                let siblings =
+                    self.text_view().map(|it| it.rivals.siblings(|it| owned_characters(&text, it), is_whole));
                 siblings.into_iter().flatten().map(string).collect()
             }
             _ => Vec::new(),

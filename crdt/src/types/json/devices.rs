@@ -89,7 +89,9 @@ impl<A: Actor> Json<A> {
         const SPAN_CHARACTERS: usize = 8;
         let text = self.text().map(|text| (text.characters().removed_spans(), text.len() / SPAN_CHARACTERS));
         let array = self.array().map(|list| (list.removed_spans(), 4 * list.len()));
-        text.or(array).is_some_and(|(removed, live)| removed > live.max(MIN_SPANS)) && !self.has_conflict()
+        text.or(array).is_some_and(|(removed, live)| removed > live.max(MIN_SPANS))
+            && !self.has_conflict()
+            && !self.note_kinds().any(|(_, kind)| kind.stays())
     }
 
     fn has_wasteful_sequence(&self) -> bool {

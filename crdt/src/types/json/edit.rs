@@ -60,8 +60,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             return Err(Error::Overflow);
         }
         let has_base = self.atoms().live().next().is_some();
-        let mut increments = self.field(|it| &it.fields.increments, |it| &mut it.fields.increments);
-        let outcome = increments.inside().add_to(has_base, amount, remainder);
+        let outcome = self.counter().add_to(has_base, amount, remainder);
         if outcome == Err(Error::Overflow) { outcome } else { self.or_fail_all(|_| outcome) }
     }
 
@@ -82,7 +81,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
         match path {
             _ if path.len() > crate::MAX_DEPTH.into() => Err(Error::TooDeep),
             [] => change(self),
-            [PathSegment::Index(index), rest @ ..] => self.index(*index)?.at(rest, change),
+            [element @ (PathSegment::Index(_) | PathSegment::Id(_)), rest @ ..] => {
+                let index = self.index_of(element)?;
+                self.index(index)?.at(rest, change)
+            }
             [name, rest @ ..] => self.key(name.to_string()).at(rest, change),
         }
     }
@@ -95,6 +97,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub fn remove_at(&mut self, path: &[PathSegment]) -> Result<(), Error<A>> {
         match path {
             [] => self.clear(),
+            [id @ PathSegment::Id(_), rest @ ..] => {
+                let index = PathSegment::Index(self.index_of(id)?);
+                self.remove_at(&[&[index], rest].concat())
+            }
             [PathSegment::Index(index)] => self.index(*index).map(drop).and_then(|()| self.array().remove(*index)),
             [PathSegment::Index(index), rest @ ..] => self.index(*index)?.remove_at(rest),
             [name] => self.remove(name.to_string()),
@@ -122,7 +128,11 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// # Errors
     /// Those of [`Self::set`].
     pub fn remove(&mut self, key: impl Into<String>) -> Result<(), Error<A>> {
-        if self.kind() == Some(Atom::Object) { self.object().remove(key) } else { Ok(()) }
+        if self.kind() != Some(Atom::Object) {
+            return Ok(());
+        }
+        self.keep_remnant(Atom::Object);
+        self.members().remove(key)
     }
 
     /// Descends into an element of the array.
@@ -131,7 +141,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// [`Error::OutOfRange`] if there is none, or the value is no array.
     pub fn index(&mut self, index: usize) -> Result<Edit<'_, Json<A>>, Error<A>> {
         if self.kind() == Some(Atom::Array) {
-            self.array().into_at(index)
+            self.list().into_at(index)
         } else {
             Err(Error::OutOfRange { index, len: 0 })
         }
@@ -140,6 +150,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// Descends into the array. Any other value is first replaced by an empty one.
     pub fn array(&mut self) -> Edit<'_, List<Json<A>>> {
         self.make(Atom::Array);
+        self.keep_remnant(Atom::Array);
         self.list()
     }
 
@@ -150,6 +161,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             Some(Atom::String(string)) => _ = self.set_text(&string),
             _ => self.make(Atom::Text),
         }
+        self.keep_remnant(Atom::Text);
         self.shown_text()
     }
 
@@ -211,6 +223,14 @@ impl<A: Actor> Edit<'_, Json<A>> {
         if self.kind().as_ref() != Some(&container) {
             // A failure fails the whole edit.
             let _ = self.or_fail_all(|place| place.clear().and_then(|()| place.put(container)));
+        }
+    }
+
+    /// Gives a remnant an atom, so that it stays if this edit empties it.
+    fn keep_remnant(&mut self, kind: Atom) {
+        if self.atoms().live().next().is_none() {
+            // A failure fails the whole edit.
+            let _ = self.or_fail_all(|place| place.put(kind));
         }
     }
 

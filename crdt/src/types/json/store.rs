@@ -3,16 +3,22 @@
 use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, Reader};
 
 use crate::bytes::change::{ChangeKind, Changes};
-use crate::kernel::runs::VisitRun;
-use crate::kernel::stable::Cut;
+use crate::bytes::defaults::Defaults;
+use crate::kernel::renaming::Renaming;
+use crate::kernel::repair::{Findings, Merge};
+use crate::kernel::runs::{VisitRun, run_of};
+use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::types::json::atom::Atom;
 use crate::types::json::creations::creations;
+use crate::types::json::follow::Moves;
+use crate::types::json::notes::Kind;
+use crate::types::json::observe::Observer;
 use crate::types::json::{Atoms, INITIAL, Json};
 use crate::{
-    AwMap, Boxed, Counter, DotStore, Edit, Error, List, StoreBytes, StoreReader, StoreWriter, Text, Visit, Wanted,
-    dot_store, store_bytes,
+    AwMap, Boxed, Counter, DotStore, Edit, Error, List, Stamped, StoreBytes, StoreReader, StoreWriter, Text, Visit,
+    Wanted, dot_store, store_bytes,
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -82,18 +88,25 @@ impl<A: Actor> DotStore for Json<A> {
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
-        let Some((base, view)) = place.base.and_then(|base| Some((base, base.text_view()?))) else {
-            return Fields::clear(&mut place.fields());
-        };
-        place.delta.list();
-        let mut text = place.shown_text();
-        text.characters().remove_hidden(base.fields.text.or_empty().characters(), &view.rivals.hidden());
-        text.clear()?;
-        let mut fields = place.fields();
-        fields.field(|it| &it.atoms, |it| &mut it.atoms).clear()?;
-        fields.field(|it| &it.increments, |it| &mut it.increments).clear()?;
-        fields.field(|it| &it.array, |it| &mut it.array).clear()?;
-        fields.field(|it| &it.object, |it| &mut it.object).clear()
+        if let Some((base, view)) = place.base.and_then(|base| Some((base, base.text_view()?))) {
+            place.delta.list();
+            let mut text = place.shown_text();
+            text.characters().remove_hidden(base.fields.text.or_empty().characters(), &view.rivals.hidden());
+            text.clear()?;
+        } else {
+            place.fields().field(|it| &it.text, |it| &mut it.text).clear()?;
+        }
+        place.fields().field(|it| &it.atoms, |it| &mut it.atoms).clear()?;
+        if place.base.into_iter().chain([&*place.delta]).any(|it| it.note_kinds().next().is_some()) {
+            // These notes are for edits that arrive later.
+            let leaves = place.session.is_erasing;
+            let stays = |kind: Kind| kind.stays() || (!leaves && matches!(kind, Kind::Kept | Kind::Resolved));
+            place.counter().clear_except(|marks| Kind::of(marks).is_some_and(stays))?;
+        } else {
+            place.fields().field(|it| &it.increments, |it| &mut it.increments).clear()?;
+        }
+        place.fields().field(|it| &it.array, |it| &mut it.array).clear()?;
+        place.fields().field(|it| &it.object, |it| &mut it.object).clear()
     }
 
     fn part(&self, dots: &CausalContext<A>) -> Self {
@@ -101,14 +114,60 @@ impl<A: Actor> DotStore for Json<A> {
     }
 
     fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
-        self.fields.renumbered(number).map(Self::of)
+        self.note_kinds().next().is_none().then(|| self.fields.renumbered(number).map(Self::of))?
     }
 
-    /// The reset of a number stays while its place has a value: an increment of a device that is away still needs it.
+    fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
+        let Fields { atoms, increments, text, array, object } = &self.fields;
+        let counter = increments.store().map(|counter| Self::renamed_counter(counter, renaming));
+        // A default that has moved is none at its new place.
+        let least = if renaming.is_move() { INITIAL.next(0) } else { INITIAL };
+        let atom = |(dot, atom): (&Dot<A>, &Stamped<Atom>)| {
+            (renaming.dot(dot), Stamped { at: atom.at.max(least), ..atom.clone() })
+        };
+        Some(Self::of(Fields {
+            atoms: atoms.iter().map(atom).collect(),
+            increments: counter.filter(|counter| !counter.is_bottom()).map(Boxed::of).unwrap_or_default(),
+            text: text.renamed(renaming)?,
+            array: array.renamed(renaming)?,
+            object: object.renamed(renaming)?,
+        }))
+    }
+
+    fn observe(&self, delta: &Self, merge: &Merge<'_, A>, findings: &mut Findings<A>) {
+        Observer::run(self, delta, merge, findings);
+    }
+
+    /// Values are listed first, so that their notes follow any move.
+    fn repair(root: &mut Edit<'_, Self>, seen: &CausalContext<A>, findings: &mut Findings<A>) -> Result<(), Error<A>> {
+        let (Some(state), Some(derivation)) = (root.base, root.session.derivation) else { return Ok(()) };
+        while let Some(version) = findings.versions.pop() {
+            if root.list_version(&version)? {
+                return Ok(());
+            }
+        }
+        if Moves::of(state, seen, derivation).repair(root, findings)? { Ok(()) } else { root.repair_words().map(drop) }
+    }
+
+    /// The reset of a number stays while its place has a value: an increment of a device that is away still needs it. The
+    /// source and the destination of a move keep their tombstones, on which edits that follow it may be anchored.
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
         let Fields { atoms, increments, text, array, object } = &self.fields;
-        if atoms.is_empty() {
+        let is_kept = |(dot, kind): &(&Dot<A>, Kind)| {
+            let is_conflict = matches!(kind, Kind::Listed | Kind::Overruled);
+            !cut.seen.contains(dot) || cut.keep >= if is_conflict { Keep::Conflicts } else { Keep::ConflictsAndMoves }
+        };
+        let mut kept = self.note_kinds().filter(is_kept).peekable();
+        if atoms.is_empty() && kept.peek().is_none() {
             increments.each_garbage(cut, visit);
+        }
+        // A conflict may depend on the notes of its resolution, so those stay as long as it does.
+        let has_conflict =
+            self.note_kinds().filter(is_kept).any(|(_, kind)| matches!(kind, Kind::Listed | Kind::Overruled));
+        let garbage = self.note_kinds().filter(|note| !is_kept(note) && !(has_conflict && note.1 == Kind::Resolved));
+        garbage.for_each(|(dot, _)| visit(&dot.actor, run_of(dot, 1)));
+        if kept.any(|(_, kind)| kind.stays()) {
+            return;
         }
         text.each_garbage(cut, visit);
         array.each_garbage(cut, visit);
@@ -133,8 +192,24 @@ impl<A: Actor> DotStore for Json<A> {
         Self::of(removed)
     }
 
-    /// A restored creation gets its last atom after its contents. A container that holds others' edits stays.
     fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        if std::mem::replace(&mut renames.is_in_json, true) {
+            return Self::revert_place(place, step, renames);
+        }
+        let outcome = place.revert_moves(step, renames, Self::revert_place);
+        renames.is_in_json = false;
+        outcome
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// A restored creation gets its last atom after its contents. A container that holds others' edits stays, and a record
+    /// stays whole.
+    fn revert_place(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        let is_new_record = place.depth > 0 && !step[0].fields.atoms.is_empty() && step[0].id().is_some();
+        if renames.is_undo && is_new_record && step[1].is_bottom() && place.has_edits_of_others(step[0]) {
+            return Ok(());
+        }
         let [added, removed] = step.map(|it| &it.fields);
         let created = [Atom::Array, Atom::Text].map(|kind| creations(&removed.atoms, &kind));
         let (mut opening, mut fields) = (removed.atoms.clone(), place.fields());
@@ -147,10 +222,13 @@ impl<A: Actor> DotStore for Json<A> {
                 DotStore::revert(&mut fields.field(|it| &it.$field, |it| &mut it.$field), step, renames)?;
             )+};
         }
-        revert!(increments text array object);
+        revert!(increments array object);
+        place.revert_words(step, renames)?;
+        let mut fields = place.fields();
         for (old, atom) in removed.atoms.iter().filter(|(dot, _)| is_restored && opening.get(dot).is_none()) {
             renames.add(old.clone(), 1, fields.field(|it| &it.atoms, |it| &mut it.atoms).mint(|_| atom.clone())?);
         }
+        place.revert_kept(step[0], renames)?;
         let is_container = |kind: &Atom| matches!(kind, Atom::Object | Atom::Array | Atom::Text);
         let containers = added.atoms.iter().filter(|(_, atom)| renames.is_undo && is_container(&atom.value));
         if containers.clone().next().is_some() {
@@ -161,6 +239,21 @@ impl<A: Actor> DotStore for Json<A> {
             place.session.context = place.session.context.minus(&needed.collect());
         }
         Ok(())
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns whether a delta has changed the edits inside an element that was removed before, which are a conflict.
+    fn has_hidden_change(&self, effect: [&Self; 2]) -> bool {
+        let lists = effect.map(|it| it.fields.array.or_empty());
+        let is_removed =
+            |id| self.fields.array.store().and_then(|list| list.item(id)).is_none_or(|(_, is_present)| !is_present);
+        let was_removed = |id| lists[1].item(id).is_none_or(|(_, is_present)| !is_present);
+        let is_listed = |value: &Self| value.note_kinds().any(|(_, kind)| kind == Kind::Listed);
+        let mut touched = lists.iter().flat_map(|list| list.stored_items());
+        touched.any(|(id, value, _)| {
+            is_removed(id) && was_removed(id) && (is_listed(value) || !value.edits_among(&value.dots()).is_empty())
+        })
     }
 }
 
@@ -203,14 +296,20 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
             |kind: &Atom| atoms.iter().all(|(_, it)| it.value == *kind) && self.contents().all(|it| it == kind);
         let is_sure = atoms.iter().any(|(_, it)| it.at != INITIAL || is_only(&it.value));
         let has_jumped = self.views.as_ref().is_some_and(|views| views.has_jumped);
-        let is_inside = |it: &&Fields<A>| it.atoms.is_empty() && it.increments.is_bottom();
+        // A note is no change, unless it begins or ends a conflict.
+        let is_quiet = |kind: Kind| !matches!(kind, Kind::Listed | Kind::Overruled);
+        let is_inside = |it: &&Self| {
+            let notes = it.note_kinds().filter(|(_, kind)| is_quiet(*kind)).count();
+            it.fields.atoms.is_empty() && it.fields.increments.store().map_or(0, Counter::entries) == notes
+        };
+        let is_inside = effect.iter().all(is_inside) && !self.has_hidden_change(effect);
         let are_bottom = [
             parts.map(|it| it.text.is_bottom()),
             parts.map(|it| it.array.is_bottom()),
             parts.map(|it| it.object.is_bottom()),
         ];
         let [text, array, object] = are_bottom.map(|is_bottom| is_bottom != [true; 2]);
-        match self.kind().filter(|_| is_sure && !has_jumped && parts.iter().all(is_inside)) {
+        match self.kind().filter(|_| is_sure && !has_jumped && is_inside) {
             Some(Atom::Text) if !array && !object => match self.text_view().filter(|_| text) {
                 Some(view) => view.text.each_change(parts.map(|it| it.text.or_empty()).each_ref().map(|it| &**it), to),
                 None => self.fields.text.each_change(parts.map(|it| &it.text), to),
@@ -220,6 +319,14 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
             _ if effect.into_iter().all(Self::is_bottom) && !has_jumped => {}
             _ => to.push(ChangeKind::Value),
         }
+    }
+
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut Defaults<'_, A>) {
+        self.visit_defaults(stored, walk);
+    }
+
+    fn may_begin_with(&self, actor: &A) -> bool {
+        self.fields.atoms.iter().any(|(dot, atom)| dot.actor == *actor && atom.at == INITIAL)
     }
 
     fn carry(&self, to: &mut Changes) {

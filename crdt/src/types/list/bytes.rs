@@ -68,11 +68,6 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
         }
         self
     }
-
-    /// Returns the index of an item. O(log n).
-    fn index_of(&self, id: &ItemId<A>) -> Option<usize> {
-        self.view().position_of(&self.slot_of(id)?).map(|(index, _)| index)
-    }
 }
 
 impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
@@ -111,6 +106,10 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
             AwMap::read_tagged(from).map(|it| items = it)
         }])?;
         Ok(Self::of(slots, items).indexed_if_state(from))
+    }
+
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
+        self.each_default_by(stored, walk, |_| None);
     }
 
     fn each_change(&self, effect @ [added, removed]: [&Self; 2], to: &mut Changes) {

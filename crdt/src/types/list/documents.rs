@@ -25,6 +25,57 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         item.present.iter().next().map(|(dot, _)| (dot, &item.value))
     }
 
+    /// Iterates over the items that hold more than tombstones and resets: their ids and values, and whether they are present.
+    pub(crate) fn stored_items<'l>(&'l self) -> impl Iterator<Item = (&'l Dot<A>, &'l S, bool)>
+    where
+        A: 'l,
+    {
+        self.items.entries().iter().map(|(id, item)| (&id.0, &item.value, !item.present.is_empty()))
+    }
+
+    /// Returns the value of an item, and whether it is present.
+    pub(crate) fn item<'l>(&'l self, id: &Dot<A>) -> Option<(&'l S, bool)>
+    where
+        A: 'l,
+    {
+        self.items.entries().get(&ItemId(id.clone())).map(|item| (&item.value, !item.present.is_empty()))
+    }
+
+    /// Visits the value of every item, present or not.
+    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
+        self.items.each_value(|item| visit(&item.value));
+    }
+
+    pub(crate) fn each_span(&self, visit: impl FnMut(Dot<A>, u64, [Option<Dot<A>>; 2])) {
+        self.slots.each_span(visit);
+    }
+
+    pub(crate) fn id_at(&self, index: usize) -> Option<&Dot<A>> {
+        self.view().get(index).map(|slot| &slot.item.0)
+    }
+
+    pub(crate) fn index_of_item(&self, id: &Dot<A>) -> Option<usize> {
+        self.index_of(&ItemId(id.clone()))
+    }
+
+    /// Iterates over the dots by which an item is present.
+    pub(crate) fn presence_of<'l>(&'l self, id: &Dot<A>) -> impl Iterator<Item = &'l Dot<A>> + use<'l, A, S>
+    where
+        A: 'l,
+    {
+        self.items
+            .entries()
+            .get(&ItemId(id.clone()))
+            .into_iter()
+            .flat_map(|item| item.present.iter().map(|(dot, _)| dot))
+    }
+
+    /// Returns the dots by which an item is present, and those of its slots. O(n).
+    pub(crate) fn dots_of_element(&self, id: &Dot<A>) -> CausalContext<A> {
+        let slots = self.slots.dotted().filter(|(_, slot)| slot.item.0 == *id).map(|(dot, _)| dot);
+        slots.chain(self.presence_of(id).cloned()).collect()
+    }
+
     /// Iterates over the elements whose values a delta touches.
     pub(crate) fn elements_in<'l>(&'l self, delta: &'l Self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
     where
@@ -52,11 +103,6 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>, holds: impl Fn(&S, &S) -> bool) -> bool {
         self.slots.has_anchors_of(&delta.slots, seen)
             && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))
-    }
-
-    /// Visits the value of every item, present or not.
-    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
-        self.items.each_value(|item| visit(&item.value));
     }
 
     /// Returns a delta for `theirs` with all that gets a new name.
@@ -93,6 +139,49 @@ impl Origin {
 }
 
 impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
+    pub(crate) fn id_at(&mut self, index: usize) -> Result<Dot<A>, Error<A>> {
+        self.item_at(index).map(|id| id.0)
+    }
+
+    /// Returns the index of the first element for whose previous value and changes `is_wanted` is true. O(n).
+    pub(crate) fn position(&mut self, is_wanted: impl Fn(Option<&S>, Option<&S>) -> bool) -> Option<usize> {
+        self.slots().values(..).iter().position(|slot| {
+            let [base, delta] =
+                [self.base, Some(&*self.delta)].map(|list| list?.item(&slot.item.0).map(|(value, _)| value));
+            is_wanted(base, delta)
+        })
+    }
+
+    /// Returns the index of an item. O(n) if the edit has changed the list.
+    pub(crate) fn index_of_item(&mut self, id: &Dot<A>) -> Result<usize, Error<A>> {
+        let before = self.base.and_then(|list| list.index_of_item(id));
+        let is_there =
+            |index: &usize| self.slots().values(*index..=*index).pop().is_some_and(|slot| slot.item.0 == *id);
+        let index =
+            before.filter(is_there).or_else(|| self.slots().values(..).iter().position(|slot| slot.item.0 == *id));
+        index.ok_or(Error::OutOfRange { index: 0, len: 0 })
+    }
+
+    /// Removes an element, and leaves what its item holds.
+    pub(crate) fn remove_but_keep_value(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
+        let index = self.index_of_item(id)?;
+        self.clean(index, 0)?;
+        self.slots().remove(index..index + 1)?;
+        self.presence(ItemId(id.clone())).clear()
+    }
+
+    /// Like [`Self::remove_but_keep_value`], for an item that need not show. No later step of the edit may use an index.
+    pub(crate) fn hide_item(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
+        let (Some(base), id) = (self.base, ItemId(id.clone())) else { return Ok(()) };
+        self.slots().remove_hidden(&base.slots, &base.slots_of(&id).into_iter().collect());
+        self.presence(id).clear()
+    }
+
+    /// Lets the later steps of this edit see a copy that is in its delta already.
+    pub(crate) fn show_copy(&mut self, copy: &List<S>) {
+        self.slots().show_copy(copy.view());
+    }
+
     /// Removes, moves and inserts elements, so that each has the given origin. `visit` then gets each with its index, unless
     /// it is an old one that `is_done`.
     pub(crate) fn rearrange(
@@ -124,5 +213,12 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
             }
         }
         Ok(())
+    }
+}
+
+impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
+    /// Descends into an item, present or not.
+    pub(crate) fn into_item(self, id: Dot<A>) -> Edit<'e, S> {
+        self.into_value(ItemId(id))
     }
 }

@@ -29,7 +29,7 @@ impl<A: Actor> Default for Index<A> {
 }
 
 impl<A: Actor> ItemId<A> {
-    fn first_slot(&self) -> Dot<A> {
+    pub(super) fn first_slot(&self) -> Dot<A> {
         Dot { actor: self.0.actor.clone(), counter: self.0.counter + 1 }
     }
 }
@@ -41,7 +41,7 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     }
 
     /// Returns the live slots of an item, the latest last.
-    fn slots_of(&self, id: &ItemId<A>) -> Vec<Dot<A>> {
+    pub(super) fn slots_of(&self, id: &ItemId<A>) -> Vec<Dot<A>> {
         let moved = self.index.iter().filter_map(|index| index.moved.get(id)).flatten().cloned();
         let mut slots: Vec<Dot<A>> = moved.collect();
         slots.extend(Some(id.first_slot()).filter(|dot| self.slots.value_of(dot).is_some_and(|it| it.item == *id)));
@@ -52,6 +52,11 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     /// Returns the slot at which an item shows. O(log n).
     pub(super) fn slot_of(&self, id: &ItemId<A>) -> Option<Dot<A>> {
         self.slots_of(id).pop().filter(|_| self.value(id).is_some() && !self.is_hidden(id))
+    }
+
+    /// Returns the index of an item. O(log n).
+    pub(super) fn index_of(&self, id: &ItemId<A>) -> Option<usize> {
+        self.view().position_of(&self.slot_of(id)?).map(|(index, _)| index)
     }
 
     pub(super) fn is_hidden(&self, id: &ItemId<A>) -> bool {

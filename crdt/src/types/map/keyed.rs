@@ -58,6 +58,7 @@ dot_store!(Member<S: DotStore> by S::Actor { creations: DotSet<S::Actor>, value:
 impl<S: StoreBytes> StoreBytes for Member<S> {
     crate::__bytes_by_field!(plain "member" creations: DotSet<S::Actor>, value: S);
     crate::__bytes_by_field!(tagged creations value);
+    crate::__bytes_by_field!(defaults creations value);
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
         match effect[0].creations.is_empty() {

@@ -3,7 +3,9 @@
 use causal::{CausalContext, DecodeError, Dot, DoubleSpentDot, Hlc, Reader};
 
 use crate::bytes::change::Changes;
+use crate::bytes::defaults::Defaults;
 use crate::bytes::item::key_bytes;
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -13,11 +15,17 @@ use crate::types::map::{AwMap, Held};
 use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
-    pub(super) fn find(&self, key: &K) -> Option<Held<'_, S>> {
+    pub(crate) fn find(&self, key: &K) -> Option<Held<'_, S>> {
         self.entries.get(key).map(Held::Plain).or_else(|| self.packed()?.get(key).map(Held::Unpacked))
     }
 
     /// Returns the packed entries.
+    /// Returns the delta with what `copy` makes of each entry, unless that fails.
+    pub(crate) fn copied(&self, copy: impl Fn(&K, &S) -> Option<(K, S)>) -> Option<Self> {
+        let copies = self.all().map(|(key, store)| copy(key, &store));
+        copies.filter(|it| it.as_ref().is_none_or(|(_, store)| !store.is_bottom())).collect::<Option<_>>().map(Self::of)
+    }
+
     fn hidden(&self) -> impl Iterator<Item = (&K, S)> {
         self.packed().into_iter().flat_map(|packed| packed.iter())
     }
@@ -118,6 +126,10 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
         self.all().for_each(|(_, store)| store.each_garbage(cut, visit));
     }
 
+    fn renamed(&self, renaming: &Renaming<S::Actor>) -> Option<Self> {
+        self.copied(|key, store| Some((key.clone(), store.renamed(renaming)?)))
+    }
+
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {
         if removal.includes_hidden && !removal.is_named {
             return self.part(&removal.dots);
@@ -199,6 +211,13 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for AwMap<K, S> {
 
     fn read_tagged(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {
         DotMap::read_tagged(from).map(|entries| Self::packed_if_state(entries, from))
+    }
+
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut Defaults<'_, S::Actor>) {
+        for (key, store) in self.all() {
+            let stored = stored.map(|map| map?.find(key));
+            walk.entry(&key_bytes(key), &*store, stored.each_ref().map(Option::as_deref));
+        }
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {

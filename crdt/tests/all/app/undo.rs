@@ -82,7 +82,7 @@ fn undo_keeps_the_elements_and_containers_into_which_others_have_written() {
     let whole = a.to_value();
     a.undo().and(a.undo()).unwrap();
     sync(&mut a, &mut b).unwrap();
-    assert_eq!(b.to_value(), json!({"list": [{"essay": "b"}], "note": "b", "box": {"essay": "b"}}));
+    assert_eq!(b.to_value(), json!({"list": [{"by": "a", "essay": "b"}], "note": "b", "box": {"essay": "b"}}));
     assert!(b.paths_with_conflicts().is_empty());
     a.redo().and(a.redo()).unwrap();
     assert_eq!(a.to_value(), whole);

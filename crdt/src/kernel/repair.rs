@@ -1,0 +1,125 @@
+//! Repairs: the edits by which a replica completes a merge.
+//!
+//! A merge keeps every concurrent write at the place where it was made. If that place has moved, or the write overlaps
+//! another, a further edit must follow. Some of the facts that it needs are gone after the merge, so a store *observes* each
+//! delta before it merges it. Any number of replicas may make the same repair.
+#![cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values need repairs"))]
+
+use std::cell::OnceCell;
+
+use causal::{Actor, CausalContext, Dot};
+
+use crate::kernel::renaming::Renaming;
+use crate::{Delta, DotStore, State};
+
+/// One step from a value to a member or an element. Unlike an index, it stays valid.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Link<A> {
+    Key(String),
+    Item(Dot<A>),
+}
+
+/// The way from the root to a place, whether or not that shows.
+pub(crate) type Address<A> = Vec<Link<A>>;
+
+/// A delta that is about to be merged.
+pub struct Merge<'m, A> {
+    /// The contexts of the state and of the delta.
+    pub(crate) own: &'m CausalContext<A>,
+    pub(crate) theirs: &'m CausalContext<A>,
+    /// Whether the delta names every place that it changes.
+    pub(crate) is_named: bool,
+    /// Whether the dots that it removes were all removed by replicas that had only its own context.
+    pub(crate) is_exact: bool,
+    live: &'m dyn Fn() -> CausalContext<A>,
+    gone: OnceCell<CausalContext<A>>,
+}
+
+impl<A> std::fmt::Debug for Merge<'_, A> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Merge").finish_non_exhaustive()
+    }
+}
+
+impl<A: Actor> Merge<'_, A> {
+    /// Returns the dots that the delta removes.
+    pub(crate) fn gone(&self) -> &CausalContext<A> {
+        self.gone.get_or_init(|| self.theirs.minus(&(self.live)()))
+    }
+}
+
+/// A value as a replica had it before a merge changed its meaning.
+#[derive(Clone, Debug)]
+pub(crate) struct Version<A> {
+    pub(crate) address: Address<A>,
+    /// The key of the write that it conflicts with, or 0.
+    pub(crate) cause: u64,
+    /// The dots of the edits that the other side had not seen.
+    pub(crate) edits: CausalContext<A>,
+    pub(crate) value: Vec<u8>,
+}
+
+/// The facts that merges have revealed since the last repair.
+#[derive(Clone, Debug)]
+pub struct Findings<A> {
+    /// Whether a repair may be needed.
+    pub(crate) is_due: bool,
+    /// The dots that were removed while another replica copied them.
+    pub(crate) removed: CausalContext<A>,
+    /// For each move: the dots at its source that it had not seen.
+    pub(crate) unseen: Vec<(Dot<A>, CausalContext<A>)>,
+    /// For each move: the dots that were at its destination.
+    pub(crate) displaced: Vec<(Dot<A>, CausalContext<A>)>,
+    pub(crate) versions: Vec<Version<A>>,
+}
+
+impl<A: Actor> Default for Findings<A> {
+    fn default() -> Self {
+        Self {
+            is_due: false,
+            removed: CausalContext::new(),
+            unseen: Vec::new(),
+            displaced: Vec::new(),
+            versions: Vec::new(),
+        }
+    }
+}
+
+impl<A: Actor> Findings<A> {
+    /// Observes a delta before a state merges it.
+    pub(crate) fn observe<S: DotStore<Actor = A>>(&mut self, state: &State<S>, delta: &Delta<S>) {
+        self.observe_store(state, (delta.touched(), delta.context()), [delta.is_named(); 2]);
+    }
+
+    /// Observes a whole state before another merges it.
+    pub(crate) fn observe_state<S: DotStore<Actor = A>>(&mut self, state: &State<S>, other: &State<S>) {
+        self.observe_store(state, (other, other.context()), [false, true]);
+    }
+
+    fn observe_store<S: DotStore<Actor = A>>(
+        &mut self,
+        state: &State<S>,
+        (store, theirs): (&S, &CausalContext<A>),
+        [is_named, is_exact]: [bool; 2],
+    ) {
+        let (own, live) = (state.context(), &|| store.dots());
+        state.observe(store, &Merge { own, theirs, is_named, is_exact, live, gone: OnceCell::new() }, self);
+    }
+
+    /// Follows a rebase, which has given the replica's own edits new dots.
+    #[cfg(feature = "hub")]
+    pub(crate) fn rename(&mut self, renaming: &Renaming<A>) {
+        self.unseen
+            .iter_mut()
+            .chain(&mut self.displaced)
+            .for_each(|(id, dots)| (*id, *dots) = (renaming.dot(id), renaming.dots(dots)));
+        for version in &mut self.versions {
+            (version.address, version.edits) = (renamed(&version.address, renaming), renaming.dots(&version.edits));
+        }
+    }
+}
+
+pub(crate) fn renamed<A: Actor>(address: &[Link<A>], renaming: &Renaming<A>) -> Address<A> {
+    let link = |link: &Link<A>| if let Link::Item(id) = link { Link::Item(renaming.dot(id)) } else { link.clone() };
+    address.iter().map(link).collect()
+}

@@ -1,0 +1,435 @@
+//! Lists the conflicts of a [`Json`], and resolves them.
+
+use causal::{Actor, CausalContext, Dot};
+use serde_json::{Value, json};
+
+use crate::kernel::renaming::{FIRST_DEFAULT, from_counter};
+use crate::kernel::repair::{Address, Link, Version};
+use crate::types::json::follow::Moves;
+use crate::types::json::notes::{Kind, Note};
+use crate::types::json::{Json, align};
+use crate::{DotStore as _, Edit, Error, PathSegment};
+
+/// An edit that does not show as it was written, because of a concurrent one.
+///
+/// ```
+/// use crdt::prelude::*;
+/// use serde_json::json;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Json, _>::in_memory());
+/// a.edit(|list| list.set(json!([{"title": "milk"}])))?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|list| list.array().remove(0))?;
+/// b.edit(|list| list.index(0)?.key("litres").set(2))?;
+/// sync(&mut a, &mut b)?;
+/// let conflict = a.all_conflicts().remove(0);
+/// assert_eq!(conflict.kind, crdt::ConflictKind::RemovedElement);
+/// a.edit(|list| list.restore(&conflict.id))?;
+/// assert_eq!(a.to_value(), json!([{"title": "milk", "litres": 2}]));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Conflict {
+    /// The name by which it is [resolved](Edit::resolve). It is the same at all replicas, and changes with the values that do
+    /// not show.
+    pub id: String,
+    /// The cause.
+    pub kind: ConflictKind,
+    /// The place. For a place that does not show, it is the nearest one around it that does, such as an element's array.
+    pub path: Vec<PathSegment>,
+    /// The value that shows, which is `null` for a removed element, and then the others that were written.
+    pub values: Vec<Value>,
+}
+
+/// The cause of a [`Conflict`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConflictKind {
+    /// Different values were written to one place.
+    Siblings,
+    /// A member was removed while it was edited. It shows with those edits alone, and the last value is `null`.
+    RemovedMember,
+    /// An element was removed while it was edited. It stays removed.
+    RemovedElement,
+    /// Edits of a text overlap, or it was written anew while it was edited.
+    Text,
+    /// A record was edited while a set put one in its place that may be another. The edit shows in that one.
+    Record,
+    /// A move lost against another, or would have closed a cycle. The values are the JSON pointers of the two destinations.
+    Move,
+}
+
+impl ConflictKind {
+    /// Returns the name that nodes and the npm package use, such as `removed-element`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Siblings => "siblings",
+            Self::RemovedMember => "removed-member",
+            Self::RemovedElement => "removed-element",
+            Self::Text => "text",
+            Self::Record => "record",
+            Self::Move => "move",
+        }
+    }
+}
+
+/// Encodes a value for a note, with the paths of its texts.
+pub(super) fn listed(value: Value, texts: Vec<Vec<PathSegment>>) -> Vec<u8> {
+    let segment =
+        |it: &PathSegment| if let PathSegment::Index(index) = it { json!(index) } else { json!(it.to_string()) };
+    let texts: Value = texts.iter().map(|path| path.iter().map(segment).collect::<Value>()).collect();
+    Value::Array(vec![value, texts]).to_string().into_bytes()
+}
+
+/// A value that a note lists.
+struct Listed<A> {
+    value: Value,
+    texts: Value,
+    note: Note<A>,
+}
+
+/// A conflict with what its resolution needs.
+pub(super) struct Found<'j, A: Actor> {
+    pub(super) kind: ConflictKind,
+    pub(super) address: Address<A>,
+    pub(super) path: Vec<PathSegment>,
+    place: &'j Json<A>,
+    pub(super) values: Vec<Value>,
+    /// The notes of its values after the first, as far as they have any.
+    listed: Vec<Listed<A>>,
+}
+
+impl<A: Actor> Found<'_, A> {
+    fn id(&self) -> String {
+        let link = |link: &Link<A>| match link {
+            Link::Key(key) => align::hash(&key.as_str().into()),
+            Link::Item(id) => id.counter,
+        };
+        let moves = self.listed.iter().filter(|_| self.kind == ConflictKind::Move).map(|it| it.note.key);
+        let parts = self.address.iter().map(link).chain(self.values[1..].iter().map(align::hash)).chain(moves);
+        format!("{:016x}", parts.fold(self.kind as u64, align::mix))
+    }
+}
+
+/// A search for conflicts.
+struct Search<'j, A: Actor> {
+    /// Whether to look inside the members and elements that show.
+    is_deep: bool,
+    address: Address<A>,
+    path: Vec<PathSegment>,
+    found: Vec<Found<'j, A>>,
+}
+
+impl<'j, A: Actor> Search<'j, A> {
+    fn add(&mut self, kind: ConflictKind, place: &'j Json<A>, values: Vec<Value>, listed: Vec<Listed<A>>) {
+        self.found.push(Found { kind, address: self.address.clone(), path: self.path.clone(), place, values, listed });
+    }
+
+    fn visit(&mut self, place: &'j Json<A>, is_removed: bool, is_shown: bool) {
+        let mut listed = place.listed_values();
+        let mut values: Vec<Value> = listed.iter().map(|it| it.value.clone()).collect();
+        if is_removed {
+            let edits = place.edits_among(&place.dots());
+            let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.dots));
+            if place.shows() && !unlisted.is_empty() {
+                values.push(place.to_value());
+            }
+            if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.dots.is_empty())) {
+                self.add(ConflictKind::RemovedElement, place, [vec![Value::Null], values].concat(), listed);
+            }
+        } else if !values.is_empty() {
+            let shown = place.to_value();
+            listed.retain(|it| it.value != shown);
+            values.retain(|value| *value != shown);
+            let kind = if place.is_text() { ConflictKind::Text } else { ConflictKind::Record };
+            if !values.is_empty() {
+                self.add(kind, place, [vec![shown], values].concat(), listed);
+            }
+        }
+        if is_shown && place.is_remnant() {
+            self.add(ConflictKind::RemovedMember, place, place.siblings(), Vec::new());
+        } else if place.has_rivals() {
+            self.add(ConflictKind::Siblings, place, place.rival_values(), Vec::new());
+        }
+        for note in place.unresolved(Kind::Overruled).into_iter().filter(|_| is_shown) {
+            let listed = Listed { value: Value::Null, texts: Value::Null, note };
+            self.add(ConflictKind::Move, place, vec![Value::Null], vec![listed]);
+        }
+        for (link, inner, is_removed) in place.places() {
+            let segment = place.segment_of(&link).filter(|_| is_shown);
+            if segment.is_some() && !self.is_deep {
+                continue;
+            }
+            let is_inner_shown = segment.is_some();
+            let len = self.path.len();
+            self.address.push(link);
+            self.path.extend(segment);
+            self.visit(inner, is_removed, is_inner_shown);
+            self.address.pop();
+            self.path.truncate(len);
+        }
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns every conflict at this place and inside it. O(n).
+    #[must_use]
+    pub fn all_conflicts(&self) -> Vec<Conflict>
+    where
+        A: 'static,
+    {
+        let moves = std::cell::OnceCell::new();
+        let (seen, derivation) = (CausalContext::new(), crate::kernel::renaming::Derivation::of_actor_type());
+        let pointer = |address: &[Link<A>]| {
+            let segment = |it: &PathSegment| format!("/{}", it.to_string().replace('~', "~0").replace('/', "~1"));
+            Value::from(self.path_of(address).map(|path| path.iter().map(segment).collect::<String>()))
+        };
+        let describe = |found: Found<'_, A>| {
+            let (id, mut values) = (found.id(), found.values);
+            if let (ConflictKind::Move, [lost], Some(derivation)) = (found.kind, &found.listed[..], derivation) {
+                let wanted = moves.get_or_init(|| Moves::of(self, &seen, derivation)).wanted_by(&lost.note.id);
+                let wanted = wanted.map(|(address, is_array)| match (&address[..], is_array) {
+                    ([object @ .., Link::Key(key)], false) => {
+                        pointer(object).as_str().map(|it| format!("{it}/{key}")).into()
+                    }
+                    _ => pointer(&address),
+                });
+                values = vec![pointer(super::follow::container_of(&found.address)), wanted.unwrap_or_default()];
+            }
+            Conflict { id, kind: found.kind, path: found.path, values }
+        };
+        self.find_conflicts(true).into_iter().map(describe).collect()
+    }
+
+    /// Returns the conflicts that are listed at this place, and if `is_deep` those at the places inside it.
+    pub(super) fn find_conflicts(&self, is_deep: bool) -> Vec<Found<'_, A>> {
+        let mut search = Search { is_deep, address: Vec::new(), path: Vec::new(), found: Vec::new() };
+        search.visit(self, false, true);
+        search.found
+    }
+
+    /// Returns what this place would be with each value of its conflicts that are no siblings.
+    pub(super) fn alternatives(&self) -> Vec<Value> {
+        let is_sibling = |it: &Found<'_, A>| it.address.is_empty() && it.listed.is_empty();
+        let mut all = Vec::new();
+        for found in self.find_conflicts(false).into_iter().filter(|it| !is_sibling(it)) {
+            let index = match (&found.address[..], self.fields.array.store()) {
+                ([Link::Item(id)], Some(list)) if self.is_array() => Some(list.former_index(id)),
+                _ => None,
+            };
+            all.extend(found.values.into_iter().skip(1).map(|value| match (index, self.to_value()) {
+                (Some(index), Value::Array(mut elements)) if found.kind == ConflictKind::RemovedElement => {
+                    elements.insert(index, value);
+                    elements.into()
+                }
+                _ => value,
+            }));
+        }
+        all
+    }
+
+    pub(super) fn to_listed(&self) -> Vec<u8> {
+        listed(self.to_value(), self.paths_of_texts())
+    }
+
+    /// Returns those of the dots that are edits of values inside: no defaults, and no bookkeeping.
+    pub(super) fn edits_among(&self, dots: &CausalContext<A>) -> CausalContext<A> {
+        let mut edits = dots.minus(&from_counter(dots, FIRST_DEFAULT));
+        self.each_place(&mut |_, place, _| {
+            let counter = place.fields.increments.store();
+            edits = edits.minus(&counter.into_iter().flat_map(|it| it.resets()).cloned().collect());
+        });
+        edits
+    }
+
+    /// Returns the notes of a kind that no resolution has seen. Of those with one cause, one stands for all that it includes.
+    fn unresolved(&self, kind: Kind) -> Vec<Note<A>> {
+        let notes = self.notes(&[kind]);
+        let resolved = if notes.is_empty() { Vec::new() } else { self.notes(&[Kind::Resolved]) };
+        let rank = |(dot, note): &(&Dot<A>, Note<A>)| (note.dots.len(), note.bytes.len(), (*dot).clone());
+        let includes = |one: &Note<A>, other: &Note<A>| one.key == other.key && one.dots.covers(&other.dots);
+        let is_open = |it: &&(&Dot<A>, Note<A>)| {
+            let is_repeated = |other: &(_, Note<A>)| {
+                includes(&other.1, &it.1)
+                    && rank(other) > rank(it)
+                    && (!it.1.dots.is_empty() || other.1.bytes == it.1.bytes)
+            };
+            !notes.iter().any(is_repeated) && !resolved.iter().any(|(_, other)| includes(other, &it.1))
+        };
+        notes.iter().filter(is_open).map(|(_, note)| note.clone()).collect()
+    }
+
+    /// Returns the different values that notes list here, unless their edits have all been replaced.
+    fn listed_values(&self) -> Vec<Listed<A>> {
+        let mut all = Vec::<Listed<A>>::new();
+        for note in self.unresolved(Kind::Listed) {
+            let Ok(Value::Array(parts)) = serde_json::from_slice(&note.bytes) else { continue };
+            let Ok([value, texts]) = <[Value; 2]>::try_from(parts) else { continue };
+            if !note.dots.is_empty() && note.dots.intersection(&self.dots()).is_empty() {
+                continue;
+            }
+            match all.iter_mut().find(|known| known.value == value) {
+                Some(known) => known.note.dots.union(&note.dots),
+                None => all.push(Listed { value, texts, note }),
+            }
+        }
+        all
+    }
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Resolves a [conflict](Json::all_conflicts) of this value by choosing one of its values. Returns `false`, and changes
+    /// nothing, if there is no such conflict any more.
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] if it has fewer values, or a move's destination is gone. Those of [`Self::set`].
+    pub fn resolve(&mut self, id: &str, choice: usize) -> Result<bool, Error<A>> {
+        let root = self.contents();
+        let Some(found) = root.find_conflicts(true).into_iter().find(|it| it.id() == id) else { return Ok(false) };
+        let len = if found.kind == ConflictKind::Move { 2 } else { found.values.len() };
+        if choice >= len {
+            return Err(Error::OutOfRange { index: choice, len });
+        }
+        self.or_fail_all(|edit| edit.choose(&root, &found, choice)).map(|()| true)
+    }
+
+    /// Resolves a conflict in favour of its second value, the first that does not show.
+    ///
+    /// # Errors
+    /// Those of [`Self::resolve`].
+    pub fn restore(&mut self, id: &str) -> Result<bool, Error<A>> {
+        self.resolve(id, 1)
+    }
+
+    /// Resolves a conflict in favour of what shows.
+    ///
+    /// # Errors
+    /// Those of [`Self::resolve`].
+    pub fn dismiss(&mut self, id: &str) -> Result<bool, Error<A>> {
+        self.resolve(id, 0)
+    }
+
+    fn choose(&mut self, root: &Json<A>, found: &Found<'_, A>, choice: usize) -> Result<(), Error<A>> {
+        let (address, listed) = (&found.address[..], choice.checked_sub(1).and_then(|at| found.listed.get(at)));
+        match (found.kind, found.values.get(choice)) {
+            (ConflictKind::RemovedMember, _) if choice + 1 == found.values.len() => {
+                self.at_address(address, &mut |place| place.clear())?;
+                let [array @ .., Link::Item(id)] = address else { return Ok(()) };
+                self.at_address(array, &mut |array| array.list().remove_but_keep_value(id))
+            }
+            (ConflictKind::Siblings | ConflictKind::RemovedMember, Some(value)) => {
+                self.at_address(address, &mut |place| place.keep_sibling(found.place, value))
+            }
+            _ if choice == 0 => self.drop_conflict(found),
+            (ConflictKind::RemovedElement, _) => self.restore_element(found, listed),
+            (ConflictKind::Move, _) => {
+                self.drop_conflict(found)?;
+                let seen = CausalContext::new();
+                let moves = self.session.derivation.map(|derivation| Moves::of(root, &seen, derivation));
+                let wanted = moves.and_then(|moves| moves.wanted_by(&listed?.note.id));
+                let shows = |(target, is_array): &(Address<A>, bool)| {
+                    root.path_of(&target[..target.len() - usize::from(!is_array)]).is_some()
+                };
+                let (target, is_array) = wanted.filter(shows).ok_or(Error::OutOfRange { index: 1, len: 1 })?;
+                let len = root.place_at(&target).map_or(0, |array| array.elements().count());
+                self.move_between(address, &target, is_array.then_some(len))
+            }
+            (_, value) => {
+                self.drop_conflict(found)?;
+                self.at_address(address, &mut |place| place.write(value.unwrap_or(&Value::Null)))
+            }
+        }
+    }
+
+    /// Resolves a conflict that is no sibling in favour of what shows.
+    pub(super) fn drop_conflict(&mut self, found: &Found<'_, A>) -> Result<(), Error<A>> {
+        self.at_address(&found.address, &mut |place| {
+            let kind = if found.kind == ConflictKind::Move { Kind::Overruled } else { Kind::Listed };
+            let is_its = |note: &Note<A>| kind == Kind::Listed || found.listed.iter().any(|it| it.note.key == note.key);
+            for (dot, note) in found.place.notes(&[kind]).into_iter().filter(|(_, note)| is_its(note)) {
+                // Another replica may be about to list it again.
+                place.put_note(&Note { kind: Kind::Resolved, bytes: Vec::new(), ..note })?;
+                place.remove_note(dot);
+            }
+            if found.kind == ConflictKind::RemovedElement { place.clear() } else { Ok(()) }
+        })
+    }
+
+    /// Brings an element back: with a listed value beside the edits that this lacks, or else with the edits alone.
+    fn restore_element(&mut self, found: &Found<'_, A>, listed: Option<&Listed<A>>) -> Result<(), Error<A>> {
+        let [array @ .., Link::Item(id)] = &found.address[..] else { return Ok(()) };
+        self.at_address(&found.address, &mut |place| {
+            let mut replaced: CausalContext<A> =
+                found.place.notes(&[Kind::Listed]).into_iter().map(|it| it.0.clone()).collect();
+            listed.into_iter().for_each(|it| replaced.union(&it.note.dots));
+            Edit { base: Some(&found.place.part(&replaced)), ..place.reborrow() }.clear()?;
+            match listed {
+                Some(listed) => place.fill_listed(&listed.value, &listed.texts, &mut Vec::new()),
+                None => place.confirm(found.place),
+            }
+        })?;
+        self.at_address(array, &mut |array| array.list().restore_item(id))
+    }
+
+    /// Writes a listed value beside what this place holds. `path` is that of the place within the value.
+    fn fill_listed(&mut self, value: &Value, texts: &Value, path: &mut Vec<Value>) -> Result<(), Error<A>> {
+        let mut inner = |place: &mut Edit<'_, Json<A>>, segment: Value, value: &Value| {
+            path.push(segment);
+            let outcome = place.fill_listed(value, texts, path);
+            path.pop();
+            outcome
+        };
+        match value {
+            _ if self.session.too_deep => Err(Error::TooDeep),
+            Value::Object(members) => {
+                self.put(super::Atom::Object)?;
+                members.iter().try_for_each(|(key, it)| inner(&mut self.members().at(key), key.as_str().into(), it))
+            }
+            Value::Array(elements) => self.create(super::Atom::Array, |place| {
+                elements.iter().enumerate().try_for_each(|(at, it)| inner(&mut place.list().insert(at)?, at.into(), it))
+            }),
+            Value::String(text)
+                if texts.as_array().is_some_and(|all| all.iter().any(|it| it.as_array() == Some(path))) =>
+            {
+                self.fill_text(text)
+            }
+            scalar => self.fill(scalar, None),
+        }
+    }
+
+    /// Makes what is left of a removed value a value again, with all inside it.
+    fn confirm(&mut self, remnant: &Json<A>) -> Result<(), Error<A>> {
+        if let Some(kind) = remnant.kind().filter(|_| remnant.is_remnant()) {
+            self.put(kind.clone())?;
+        }
+        let mut members = remnant.members();
+        members.try_for_each(|(key, member)| self.members().at(key).confirm(member))
+    }
+
+    /// Keeps one of the values of a place that has several.
+    fn keep_sibling(&mut self, place: &Json<A>, value: &Value) -> Result<(), Error<A>> {
+        if place.is_remnant() && !place.has_rivals() { self.confirm(place) } else { self.write(value) }
+    }
+
+    /// Lists a value that a merge has revealed, unless its edits have been replaced or it is listed already.
+    pub(super) fn list_version(&mut self, version: &Version<A>) -> Result<bool, Error<A>> {
+        let Some(place) = self.base.and_then(|root| root.place_at(&version.address)) else { return Ok(false) };
+        let edits = version.edits.intersection(&place.dots());
+        let is_known = |(_, note): &(_, Note<A>)| {
+            note.key == version.cause
+                && note.dots.covers(&edits)
+                && (note.kind == Kind::Resolved || note.bytes.len() >= version.value.len())
+        };
+        let is_moot = if version.edits.is_empty() { !place.shows() } else { edits.is_empty() };
+        let shows_as_it_was = || {
+            self.base.and_then(|root| root.path_of(&version.address)).is_some() && place.to_listed() == version.value
+        };
+        if is_moot || shows_as_it_was() || place.notes(&[Kind::Listed, Kind::Resolved]).iter().any(is_known) {
+            return Ok(false);
+        }
+        let Some(note) = self.new_note(Kind::Listed)? else { return Ok(false) };
+        let note = Note { key: version.cause, dots: edits, bytes: version.value.clone(), ..note };
+        self.at_address(&version.address, &mut |place| place.put_note(&note)).map(|()| true)
+    }
+}

@@ -1,0 +1,329 @@
+//! Moves a value to another array or object.
+//!
+//! A move copies the value under new dots and removes the original, so a release that knows no moves shows the right result.
+//! A [note](super::notes) at the source names the copy of each dot. Concurrent edits arrive at the source, and a
+//! [repair](super::follow) takes them on.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use causal::{Actor, CausalContext, Hlc};
+use serde_json::{Map, Value};
+
+use crate::kernel::renaming::{Renaming, old_side, push_pair};
+use crate::kernel::repair::{Address, Link};
+use crate::kernel::twins::held;
+use crate::kernel::undo::Renames;
+use crate::types::json::copy::{Copy, Layout};
+use crate::types::json::notes::{Kind, Note};
+use crate::types::json::{Json, align};
+use crate::{Counter, DotStore, Edit, Error, PathSegment};
+
+/// A value that has left its place.
+pub(super) enum Departure<A: Actor> {
+    Copy(Box<(Note<A>, Copy<A>)>),
+    /// The type of actor allows no repairs, so the value is written anew.
+    Plain(Json<A>),
+}
+
+/// The values that a set moves, by the address in memory of their new versions.
+pub(super) type Arrivals<A> = BTreeMap<usize, Departure<A>>;
+
+pub(super) fn key_of(value: &Value) -> usize {
+    std::ptr::from_ref(value).addr()
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Moves the value at one path to another, with its texts and counters. Concurrent edits of it follow.
+    ///
+    /// `to` ends in a key, whose value is replaced, or in the element before which it goes. An index one past the last
+    /// appends. Both paths name places as they are before the move. Of concurrent moves of one value the latest wins, and one
+    /// that would close a cycle is undone. Those that lose are [conflicts](Json::all_conflicts). O(size of the value).
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// use serde_json::json;
+    /// let [mut a, mut b] = [(); 2].map(|()| Durable::<Json, _>::in_memory());
+    /// a.edit(|board| board.set(json!({"todo": [{"id": 7}], "done": []})))?;
+    /// sync(&mut a, &mut b)?;
+    /// let card = [PathSegment::Name("todo".into()), PathSegment::id(7)];
+    /// a.edit(|board| board.move_value(&card, &[PathSegment::Name("done".into()), PathSegment::Index(0)]))?;
+    /// b.edit(|board| board.at(&card, |card| card.key("owner").set("Ann")))?;
+    /// sync(&mut a, &mut b)?;
+    /// assert_eq!(b.to_value(), json!({"todo": [], "done": [{"id": 7, "owner": "Ann"}]}));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] if there is no value at `from`, or no such index. [`Error::TooDeep`] if `to` is inside the value, or
+    /// either path is empty. Those of [`Self::set`]. Any of them fails the whole edit.
+    pub fn move_value(&mut self, from: &[PathSegment], to: &[PathSegment]) -> Result<(), Error<A>> {
+        self.or_fail_all(|root| {
+            let (Some((last, parent)), false) = (to.split_last(), from.is_empty()) else { return Err(Error::TooDeep) };
+            let (source, mut target) = (root.address_of(from)?, root.address_of(parent)?);
+            let index = match last {
+                PathSegment::Index(_) | PathSegment::Id(_) => Some(root.at(parent, |array| array.index_of(last))?),
+                name => {
+                    target.push(Link::Key(name.to_string()));
+                    None
+                }
+            };
+            root.move_between(&source, &target, index)
+        })
+    }
+
+    /// Moves a value to a member, or into an array before an index.
+    pub(super) fn move_between(
+        &mut self,
+        source: &[Link<A>],
+        target: &[Link<A>],
+        index: Option<usize>,
+    ) -> Result<(), Error<A>> {
+        match (source.split_last(), index) {
+            (Some((Link::Item(id), array)), Some(index)) if array == target => {
+                return self.at_address(array, &mut |array| {
+                    let from = array.list().index_of_item(id)?;
+                    array.list().move_to(from, index - usize::from(index > from))
+                });
+            }
+            (_, None) if source == target => return Ok(()),
+            _ if target.starts_with(source) => return Err(Error::TooDeep),
+            _ => {}
+        }
+        let mut departure = Some(self.depart(source)?);
+        let (parent, key) = match (target, index) {
+            ([parent @ .., Link::Key(key)], None) => (parent, key.as_str()),
+            _ => (target, ""),
+        };
+        self.at_address(parent, &mut |parent| {
+            let departure = departure.take().expect("a change runs once");
+            match index {
+                Some(index) => parent.array().insert(index)?.arrive(departure, false).map(drop),
+                None => parent.key(key).arrive(departure, true).map(drop),
+            }
+        })
+    }
+
+    /// Removes the value at an address, to put it elsewhere.
+    fn depart(&mut self, address: &[Link<A>]) -> Result<Departure<A>, Error<A>> {
+        let (mut departure, missing) = (None, Error::OutOfRange { index: 0, len: 0 });
+        self.at_address(address, &mut |place| {
+            let value = place.current();
+            if !value.shows() && matches!(address.last(), Some(Link::Key(_))) {
+                return Err(missing.clone());
+            }
+            let Some(mut note) = place.new_note(Kind::Moved)? else {
+                departure = Some(Departure::Plain(value));
+                return place.clear();
+            };
+            let (pairs, copy) = place.copy_of(&value, note.key)?;
+            // A move outranks the one that it follows, whatever the clocks say.
+            let earlier = value.notes(&[Kind::Moved, Kind::Arrived]).into_iter().map(|(_, it)| it.at).max();
+            note.at = note.at.max(Hlc(earlier.map_or(0, |at| at.0.saturating_add(1))));
+            place.take_out()?;
+            place.put_note(&Note { len: 1, dots: value.cargo(), pairs, ..note.clone() })?;
+            departure = Some(Departure::Copy(Box::new((Note { kind: Kind::Arrived, ..note }, copy))));
+            Ok(())
+        })?;
+        if let [array @ .., Link::Item(id)] = address {
+            self.at_address(array, &mut |array| array.list().remove_but_keep_value(id))?;
+        }
+        departure.ok_or(missing)
+    }
+
+    /// Replaces this place with a value that has left another, and returns that value.
+    pub(super) fn arrive(&mut self, departure: Departure<A>, is_member: bool) -> Result<Json<A>, Error<A>> {
+        let old = self.current();
+        self.clear()?;
+        match departure {
+            Departure::Plain(value) => self.fill(&value.to_value(), Some(&value)).map(|()| self.current()),
+            Departure::Copy(parts) => {
+                let value = self.put_whole_copy(&parts.1);
+                self.put_note(&parts.0)?;
+                // A concurrent write to this member was not meant for this value.
+                if is_member { self.note_guess(&old) } else { Ok(()) }.map(|()| value)
+            }
+        }
+    }
+
+    /// Takes out the records that a new value has at other places.
+    pub(super) fn depart_for(&mut self, old: &Json<A>, value: &Value) -> Result<Arrivals<A>, Error<A>> {
+        let mut plan = Plan { old, value, sources: OnceCell::new(), targets: OnceCell::new(), moves: Vec::new() };
+        if self.session.derivation.is_some() {
+            plan.inside(Some(old), value);
+        }
+        // A record leaves its parent before that moves.
+        let moves = crate::btree::collect(plan.moves.into_iter());
+        moves.into_iter().rev().map(|(address, key)| Ok((key, self.depart(&address)?))).collect()
+    }
+
+    /// Reverts an edit that has moved values. Each goes back by another move, so that others' edits follow it.
+    pub(super) fn revert_moves(
+        &mut self,
+        [added, removed]: [&Json<A>; 2],
+        renames: &mut Renames<A>,
+        revert: impl FnOnce(&mut Self, [&Json<A>; 2], &mut Renames<A>) -> Result<(), Error<A>>,
+    ) -> Result<(), Error<A>> {
+        let (mut moves, mut arrivals) = (Vec::new(), BTreeMap::new());
+        added.each_place(&mut |address, place, _| {
+            moves.extend(place.notes(&[Kind::Moved]).into_iter().map(|(_, note)| (address.to_vec(), note)));
+            arrivals.extend(place.notes(&[Kind::Arrived]).into_iter().map(|(_, note)| (note.id, address.to_vec())));
+        });
+        let (Some(base), Some(derivation), false) = (self.base, self.session.derivation, moves.is_empty()) else {
+            return revert(self, [added, removed], renames);
+        };
+        // A part whose copy has been removed since stays removed.
+        let (live, mut restored, mut ways_back) = (base.dots(), removed.dots(), Vec::new());
+        // Counters and notes are not written again. They follow the move back, as the edits of others do.
+        let (mut following, mut runs, mut reverted) = (CausalContext::new(), Vec::new(), held(added));
+        removed.each_place(&mut |_, place, _| {
+            following.union(&place.fields.increments.dots());
+            runs.extend(place.fields.increments.store().into_iter().flat_map(Counter::runs));
+        });
+        for (source, note) in moves {
+            let (renaming, mut pairs) = (Renaming::new(&note.pairs, Some((derivation, note.key))), Vec::new());
+            let counted = note.dots.intersection(&following);
+            (restored, reverted) = (restored.minus(&counted), reverted.minus(&renaming.dots(&counted)));
+            for dot in note.dots.minus(&counted).dots() {
+                match Some(renames.latest(&renaming.dot(&dot))).filter(|copy| live.contains(copy)) {
+                    Some(copy) => pairs.push((copy, dot)),
+                    None => restored = restored.minus(&[dot].into_iter().collect()),
+                }
+            }
+            match arrivals.get(&note.id).filter(|_| !pairs.is_empty()) {
+                Some(target) => ways_back.push((source, target, note, pairs)),
+                None => restored = restored.minus(&removed.element_dots(&source)),
+            }
+        }
+        let keeps_edits = std::mem::replace(&mut renames.is_undo, false);
+        reverted.union(&Layout::of(added).ids);
+        revert(self, [&added.part(&reverted), &removed.part(&restored)], renames)?;
+        renames.is_undo = keeps_edits;
+        let names = renames.with_pending();
+        for (source, target, forth, copies) in ways_back {
+            let Some(mut back) = self.new_note(Kind::Moved)? else { continue };
+            (back.at, back.len) = (back.at.max(Hlc(forth.at.0.saturating_add(1))), 1);
+            let arrival = Note { kind: Kind::Arrived, ..back.clone() };
+            back.dots.extend(copies.iter().map(|(copy, _)| copy.clone()));
+            // A tombstone or the id of an element gets its old name back.
+            let renaming = Renaming::new(&forth.pairs, Some((derivation, forth.key)));
+            let listed = renaming.pairs(&old_side(&forth.pairs).minus(&following));
+            let inverse: Vec<_> = listed.into_iter().map(|(old, len, new)| (new, len, old)).collect();
+            let ids = Layout::of(removed).ids;
+            let there_and_back = Renaming::new(&[], Some((derivation, forth.key ^ back.key)));
+            for (tally, run) in runs.iter().filter(|(tally, _)| forth.dots.contains(tally)) {
+                debug_assert!(renaming.listed(tally).is_none(), "a tally has a derived name");
+                renames.add(run.clone(), 1, there_and_back.dot(run));
+            }
+            back.other.extend(copies.iter().filter(|(_, old)| ids.contains(old)).map(|(copy, _)| copy.clone()));
+            let copies = copies.into_iter().filter(|(_, old)| !ids.contains(old));
+            let copies = crate::btree::collect(copies.map(|(copy, old)| (copy, names.latest(&old))));
+            let rest = old_side(&inverse).minus(&copies.keys().cloned().collect());
+            back.pairs = Renaming::new(&inverse, None).pairs(&rest);
+            copies.into_iter().for_each(|(copy, new)| push_pair(&mut back.pairs, copy, 1, new));
+            self.at_address(target, &mut |place| place.put_note(&back))?;
+            self.at_address(&source, &mut |place| place.put_note(&arrival))?;
+        }
+        Ok(())
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the dots by which the element at an address is in its array.
+    fn element_dots(&self, address: &[Link<A>]) -> CausalContext<A> {
+        let [array @ .., Link::Item(id)] = address else { return CausalContext::new() };
+        self.place_at(array).map(|array| array.fields.array.or_empty().dots_of_element(id)).unwrap_or_default()
+    }
+
+    /// Visits each record that shows inside, with its id and its address.
+    fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut dyn FnMut(Value, &[Link<A>], &'j Self)) {
+        for (link, inner, _) in self.places().filter(|(link, ..)| self.segment_of(link).is_some()) {
+            address.push(link);
+            inner.id().into_iter().for_each(|id| visit(id, address, inner));
+            inner.each_record(address, visit);
+            address.pop();
+        }
+    }
+}
+
+fn each_record<'v>(value: &'v Value, visit: &mut dyn FnMut(&'v Value, &'v Map<String, Value>)) {
+    let members = value.as_object().into_iter().flat_map(Map::values);
+    for inner in members.chain(value.as_array().into_iter().flatten()) {
+        align::id_of(inner).zip(inner.as_object()).into_iter().for_each(|(id, record)| visit(id, record));
+        each_record(inner, visit);
+    }
+}
+
+/// Returns whether two records with equal ids are of one kind. Different kinds may each count their ids from 1.
+fn is_alike<A: Actor>(old: &Json<A>, new: &Map<String, Value>) -> bool {
+    let shared = old.members().filter(|(key, _)| new.contains_key(*key)).count();
+    let equal = old.members().filter(|(key, member)| new.get(*key).is_some_and(|it| member.equals(it))).count();
+    let counts = [old.members().count(), new.len()];
+    counts == [shared; 2] || 2 * equal > counts[0].min(counts[1])
+}
+
+/// Records by the text of their ids.
+type Records<T> = BTreeMap<String, Vec<T>>;
+
+/// Finds the records that a set moves: those that are not in their places, and whose ids the old and the new value have once.
+struct Plan<'p, A: Actor> {
+    old: &'p Json<A>,
+    value: &'p Value,
+    sources: OnceCell<Records<(Address<A>, &'p Json<A>)>>,
+    targets: OnceCell<Records<&'p Map<String, Value>>>,
+    /// The source of each move, and the key of its new version.
+    moves: Vec<(Address<A>, usize)>,
+}
+
+impl<'p, A: Actor> Plan<'p, A> {
+    fn visit(&mut self, old: Option<&'p Json<A>>, value: &'p Value) {
+        if !(value.is_object() || value.is_array()) || old.is_some_and(|old| old.equals(value)) {
+            return;
+        }
+        let is_new = |id: &&Value| old.and_then(Json::id).as_ref() != Some(id);
+        match align::id_of(value).filter(is_new).and_then(|id| self.source_of(id, value.as_object()?)) {
+            Some((address, source)) => {
+                self.moves.push((address, key_of(value)));
+                self.inside(Some(source), value);
+            }
+            None => self.inside(old, value),
+        }
+    }
+
+    fn inside(&mut self, old: Option<&'p Json<A>>, value: &'p Value) {
+        for (key, member) in value.as_object().into_iter().flatten() {
+            self.visit(old.and_then(|old| old.key(key)), member);
+        }
+        let Some(values) = value.as_array().filter(|all| all.iter().any(|it| it.is_object() || it.is_array())) else {
+            return;
+        };
+        let old: Vec<&Json<A>> = old.into_iter().flat_map(Json::elements).collect();
+        if values.iter().all(|it| align::id_of(it).is_some()) {
+            let by_id = crate::btree::collect(old.into_iter().filter_map(|it| Some((it.id()?.to_string(), it))));
+            let old_of = |value| align::id_of(value).and_then(|id| by_id.get(&id.to_string()).copied());
+            values.iter().for_each(|value| self.visit(old_of(value), value));
+        } else {
+            let origins = align::elements(&old, values).origins;
+            origins.iter().zip(values).for_each(|(origin, value)| self.visit(origin.index().map(|at| old[at]), value));
+        }
+    }
+
+    fn source_of(&self, id: &Value, record: &Map<String, Value>) -> Option<(Address<A>, &'p Json<A>)> {
+        let sources = self.sources.get_or_init(|| {
+            let mut all = Records::new();
+            self.old.each_record(&mut Vec::new(), &mut |id, address, record| {
+                all.entry(id.to_string()).or_default().push((address.to_vec(), record));
+            });
+            all
+        });
+        let mut alike = sources.get(&id.to_string())?.iter().filter(|(_, source)| is_alike(source, record));
+        let (Some(source), None) = (alike.next(), alike.next()) else { return None };
+        let targets = self.targets.get_or_init(|| {
+            let mut all = Records::new();
+            each_record(self.value, &mut |id, record| all.entry(id.to_string()).or_default().push(record));
+            all
+        });
+        let mut alike = targets.get(&id.to_string())?.iter().filter(|target| is_alike(source.1, target));
+        alike.nth(1).is_none().then(|| source.clone())
+    }
+}

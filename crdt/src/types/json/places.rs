@@ -1,0 +1,119 @@
+//! Finds places by their addresses, and records by their ids.
+
+use causal::Actor;
+use serde_json::Value;
+
+use crate::kernel::repair::{Address, Link};
+use crate::types::json::Json;
+use crate::types::json::align::ID_NAMES;
+use crate::{Edit, Error, PathSegment};
+
+impl<A: Actor> Json<A> {
+    /// Iterates over the places directly inside, whether or not they show, by ascending link. Each comes with whether it is
+    /// an element that was removed. Places that hold only tombstones and resets are left out.
+    pub(super) fn places(&self) -> impl Iterator<Item = (Link<A>, &Self, bool)> {
+        let members = self.fields.object.store().into_iter().flat_map(|map| map.entries().iter());
+        let items = self.fields.array.store().into_iter().flat_map(|list| list.stored_items());
+        let members = members.map(|(key, member)| (Link::Key(key.clone()), member, false));
+        members.chain(items.map(|(id, value, is_present)| (Link::Item(id.clone()), value, !is_present)))
+    }
+
+    pub(super) fn place(&self, link: &Link<A>) -> Option<(&Self, bool)> {
+        match link {
+            Link::Key(key) => self.fields.object.store()?.entries().get(key).map(|member| (member, false)),
+            Link::Item(id) => self.fields.array.store()?.item(id).map(|(value, is_present)| (value, !is_present)),
+        }
+    }
+
+    pub(super) fn place_at(&self, address: &[Link<A>]) -> Option<&Self> {
+        address.iter().try_fold(self, |place, link| place.place(link).map(|(inner, _)| inner))
+    }
+
+    /// Visits this place and all inside it, by ascending address.
+    pub(super) fn each_place<'j>(&'j self, visit: &mut dyn FnMut(&[Link<A>], &'j Self, bool)) {
+        self.visit_places(&mut Vec::new(), false, visit);
+    }
+
+    fn visit_places<'j>(
+        &'j self,
+        address: &mut Address<A>,
+        is_removed: bool,
+        visit: &mut dyn FnMut(&[Link<A>], &'j Self, bool),
+    ) {
+        visit(address, self, is_removed);
+        for (link, inner, is_removed) in self.places() {
+            address.push(link);
+            inner.visit_places(address, is_removed, visit);
+            address.pop();
+        }
+    }
+
+    /// Returns the segment under which a place directly inside shows.
+    pub(super) fn segment_of(&self, link: &Link<A>) -> Option<PathSegment> {
+        match link {
+            Link::Key(key) => self.key(key).map(|_| PathSegment::Name(key.clone())),
+            Link::Item(id) => self.array()?.index_of_item(id).map(PathSegment::Index),
+        }
+    }
+
+    /// Returns the path of a place, if it shows.
+    pub(super) fn path_of(&self, address: &[Link<A>]) -> Option<Vec<PathSegment>> {
+        (0..address.len()).map(|depth| self.place_at(&address[..depth])?.segment_of(&address[depth])).collect()
+    }
+
+    /// Returns the id of a record.
+    pub(super) fn id(&self) -> Option<Value> {
+        ID_NAMES.iter().find_map(|name| self.key(name)).map(Self::to_value)
+    }
+
+    /// Returns the first record in the array whose id has this JSON text. O(n).
+    pub(super) fn record(&self, id: &str) -> Option<&Self> {
+        let id: Value = serde_json::from_str(id).ok()?;
+        self.elements().find(|element| element.id().as_ref() == Some(&id))
+    }
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Runs a change at an address. It creates nothing on its way.
+    pub(super) fn at_address(
+        &mut self,
+        address: &[Link<A>],
+        change: &mut dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<(), Error<A>>,
+    ) -> Result<(), Error<A>> {
+        match address {
+            [] => change(self),
+            [Link::Key(key), rest @ ..] => self.members().at(key).at_address(rest, change),
+            [Link::Item(id), rest @ ..] => self.list().into_item(id.clone()).at_address(rest, change),
+        }
+    }
+
+    /// Returns the index of the element that a segment names, including this edit's changes. O(n) for an id.
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] if the array has no record with that id, or the segment is a name.
+    pub fn index_of(&mut self, segment: &PathSegment) -> Result<usize, Error<A>> {
+        let wanted: Option<Value> = match segment {
+            PathSegment::Index(index) => return Ok(*index),
+            PathSegment::Id(id) if self.type_name() == "array" => serde_json::from_str(id).ok(),
+            _ => return Err(Error::OutOfRange { index: 0, len: 0 }),
+        };
+        let mut list = self.list();
+        let found = list.position(|base, delta| delta.and_then(Json::id).or_else(|| base?.id()) == wanted);
+        found.ok_or_else(|| Error::OutOfRange { index: list.len(), len: list.len() })
+    }
+
+    /// Returns the address of a path. The members at its end need not exist.
+    pub(super) fn address_of(&mut self, path: &[PathSegment]) -> Result<Address<A>, Error<A>> {
+        let (link, rest) = match path {
+            _ if path.len() > crate::MAX_DEPTH.into() => return Err(Error::TooDeep),
+            [] => return Ok(Vec::new()),
+            [element @ (PathSegment::Index(_) | PathSegment::Id(_)), rest @ ..] => {
+                let index = self.index_of(element)?;
+                let rest = self.index(index)?.address_of(rest)?;
+                (Link::Item(self.list().id_at(index)?), rest)
+            }
+            [name, rest @ ..] => (Link::Key(name.to_string()), self.key(name.to_string()).address_of(rest)?),
+        };
+        Ok([vec![link], rest].concat())
+    }
+}

@@ -1,0 +1,298 @@
+//! Sets a text by replacing whole words, and settles sets that overlap.
+//!
+//! Two sets that each changed some digits of a number would merge into a third number. So a set replaces each word that
+//! differs, and a [note](super::notes) says which. Of two sets that replace one character, one stays and the other is a conflict.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use causal::{Actor, CausalContext, Dot, Hlc};
+
+use crate::kernel::renaming::push_pair;
+use crate::kernel::repair::Link;
+use crate::kernel::undo::Renames;
+use crate::types::json::notes::{Kind, Note};
+use crate::types::json::observe::Observer;
+use crate::types::json::{Json, align, conflicts};
+use crate::{DotStore, Edit, Error};
+
+/// The most runs of dots that a note takes over from the one that it replaces.
+const MAX_INHERITED_RUNS: usize = 32;
+
+/// The time of a set that was undone. It loses against any other, and is no conflict.
+const UNDONE: Hlc = Hlc(0);
+
+/// Returns whether a character continues a word. In scripts without spaces each is a word of its own.
+fn is_in_word(character: char) -> bool {
+    let has_no_spaces = matches!(
+        u32::from(character),
+        0x0e00..=0x109f | 0x1780..=0x17ff | 0x2e80..=0xa4cf | 0xf900..=0xfaff | 0xff66..=0xff9f | 0x2_0000..=0x3_ffff
+    );
+    character.is_alphanumeric() && !has_no_spaces
+}
+
+/// Returns the ranges of an old text to replace, each with its range in the new one, ascending.
+fn differences(old: &[char], new: &[char]) -> Vec<(Range<usize>, Range<usize>)> {
+    let words = [old, new].map(|text| Vec::from_iter(text.chunk_by(|one, next| is_in_word(*one) && is_in_word(*next))));
+    let hash = |word: &&[char]| word.iter().fold(0, |sum, it| align::mix(sum, u32::from(*it).into()));
+    let hashes = words.each_ref().map(|words| Vec::from_iter(words.iter().map(hash)));
+    let starts = words.map(|words| {
+        let ends = words.iter().scan(0, |end, word| {
+            *end += word.len();
+            Some(*end)
+        });
+        Vec::from_iter([0].into_iter().chain(ends))
+    });
+    let range = |side: usize, words: Range<usize>| starts[side][words.start]..starts[side][words.end];
+    align::differences(&hashes[0], &hashes[1]).into_iter().map(|(old, new)| (range(0, old), range(1, new))).collect()
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the characters that show, and their dots.
+    fn characters(&self) -> (Vec<Dot<A>>, Vec<char>) {
+        let shown = self.text().into_iter().flat_map(|text| text.characters().dotted().take(text.len()));
+        shown.map(|(dot, character)| (dot, *character)).unzip()
+    }
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Returns `false`, and writes nothing, if the texts have too little in common.
+    pub(super) fn assign_words(&mut self, old: &Json<A>, string: &str) -> Result<bool, Error<A>> {
+        let ((dots, characters), new) = (old.characters(), Vec::from_iter(string.chars()));
+        let differences = differences(&characters, &new);
+        let changed = |(from, to): &(Range<usize>, Range<usize>)| {
+            from.len() - align::common_ends(&characters[from.clone()], &new[to.clone()]).iter().sum::<usize>()
+        };
+        let kept = characters.len() - differences.iter().map(changed).sum::<usize>();
+        if 2 * kept <= characters.len().min(new.len()) {
+            return Ok(false);
+        }
+        // An atom stands for the neighbour that the first or the last word lacks.
+        let (end, earlier) = (old.fields.atoms.iter().next().map(|(dot, _)| dot), old.notes(&[Kind::Replaced]));
+        for (removed, inserted) in differences.into_iter().rev() {
+            // The new word goes inside the old one, so that what is typed at either end of that keeps its side.
+            let (at, minted) = (removed.start + usize::from(removed.len() > 1), self.session.mark());
+            let mut text = self.text();
+            text.characters().insert(at, new[inserted.clone()].iter().copied())?;
+            text.remove(at + inserted.len()..removed.end + inserted.len())?;
+            text.remove(removed.start..at)?;
+            let other = self.session.minted[minted..].iter().rev().take(inserted.len()).rev().cloned().collect();
+            let Some(note) = self.new_note(Kind::Replaced)? else { continue };
+            let neighbours = [removed.start.checked_sub(1), Some(removed.end)];
+            let [before, after] =
+                neighbours.map(|at| at.and_then(|at| dots.get(at)).or(end).unwrap_or(&note.id).clone());
+            let (len, dots) = (removed.len() as u64, dots[removed].iter().cloned().collect());
+            let mut note = Note { len, dots, other, pairs: vec![(before, 1, after)], ..note };
+            // A word that is typed by sets has one note.
+            let is_replaced = |it: &Note<A>| !it.other.is_empty() && it.dots.runs().count() < MAX_INHERITED_RUNS;
+            for (dot, replaced) in earlier.iter().filter(|(_, it)| is_replaced(it)) {
+                if note.dots.covers(&replaced.other) {
+                    note.dots.union(&replaced.dots);
+                    self.remove_note(dot);
+                }
+            }
+            self.put_note(&note)?;
+        }
+        Ok(true)
+    }
+
+    /// Reverts an edit of the text. A word stays if another set has replaced it since, and a word that comes back belongs to
+    /// the set that had replaced it.
+    pub(super) fn revert_words(
+        &mut self,
+        [added, removed]: [&Json<A>; 2],
+        renames: &mut Renames<A>,
+    ) -> Result<(), Error<A>> {
+        let (mut notes, mut restored) = (added.notes(&[Kind::Replaced]), None);
+        let names =
+            |dots: &CausalContext<A>, renames: &Renames<A>| dots.dots().map(|dot| renames.latest(&dot)).collect();
+        if let Some(live) = self.base.filter(|_| !notes.is_empty()).map(|base| base.fields.text.dots()) {
+            let written = |note: &Note<A>| names(&note.other.intersection(&added.fields.text.dots()), renames);
+            let is_overwritten = |note: &Note<A>| {
+                let written: CausalContext<A> = written(note);
+                !written.is_empty() && written.intersection(&live).is_empty()
+            };
+            for (_, note) in notes.extract_if(.., |(_, note)| is_overwritten(note)) {
+                let all = restored.get_or_insert_with(|| removed.fields.text.dots());
+                *all = all.minus(&note.dots).minus(&note.other);
+            }
+        }
+        let part = restored.map(|dots| removed.fields.text.part(&dots));
+        let step = [&added.fields.text, part.as_ref().unwrap_or(&removed.fields.text)];
+        DotStore::revert(&mut self.fields().field(|it| &it.text, |it| &mut it.text), step, renames)?;
+        let Some(base) = self.base.filter(|_| !notes.is_empty()) else { return Ok(()) };
+        let (now, earlier, back) = (renames.with_pending(), base.notes(&[Kind::Replaced]), step[1].dots());
+        for (_, mut note) in notes {
+            let is_own = |dot: &Dot<A>, it: &Note<A>| {
+                it.id == note.id || (dot.actor == *self.actor() && !it.dots.intersection(&note.dots).is_empty())
+            };
+            let own = Vec::from_iter(earlier.iter().filter(|(dot, it)| is_own(dot, it)));
+            own.into_iter().for_each(|(dot, _)| self.remove_note(dot));
+            let mut old = note.dots.clone();
+            old.union(&note.other);
+            note.other.union(&names(&old.intersection(&back), &now));
+            note.at = if note.at == UNDONE { self.now() } else { UNDONE };
+            self.put_note(&note)?;
+        }
+        Ok(())
+    }
+
+    /// Settles the concurrent sets of one text that overlap, and returns whether there were any.
+    pub(super) fn repair_words(&mut self) -> Result<bool, Error<A>> {
+        let mut found = None;
+        self.base.into_iter().for_each(|root| {
+            root.each_place(&mut |address, place, _| {
+                if found.is_none() && place.note_kinds().any(|(_, kind)| kind == Kind::Replaced) {
+                    found = Overlap::in_text(place).map(|overlap| (address.to_vec(), overlap));
+                }
+            });
+        });
+        let Some((address, overlap)): Option<(Vec<Link<A>>, Overlap<'_, A>)> = found else { return Ok(false) };
+        self.at_address(&address, &mut |place| overlap.settle(place)).map(|()| true)
+    }
+}
+
+/// The sets of a text that have lost against concurrent ones.
+struct Overlap<'j, A: Actor> {
+    place: &'j Json<A>,
+    /// The notes of the losers, and their characters.
+    lost: CausalContext<A>,
+    /// For each loser that wrote the same as its winner: a note that pairs their characters.
+    equal: Vec<Note<A>>,
+    /// The note of another loser, and the characters of the sets that have won against those.
+    unequal: Option<(Note<A>, CausalContext<A>)>,
+}
+
+impl<'j, A: Actor> Overlap<'j, A> {
+    fn in_text(place: &'j Json<A>) -> Option<Self> {
+        let notes = place.notes(&[Kind::Replaced]);
+        // The set that has replaced more wins, because the text lacks all that either has replaced.
+        let rank = |(at, (_, note)): (usize, &(_, Note<A>))| {
+            (Reverse((note.at != UNDONE, note.dots.len(), note.at, note.key)), at)
+        };
+        let ranked = crate::btree::collect(notes.iter().enumerate().map(|it| (rank(it), it.1)));
+        let (mut claimed, mut winners, mut gaps) = (CausalContext::new(), Vec::<&Note<A>>::new(), Vec::new());
+        let mut found = Self { place, lost: CausalContext::new(), equal: Vec::new(), unequal: None };
+        let text = std::cell::OnceCell::new();
+        let written = |note: &Note<A>| {
+            let ((dots, characters), own) = (text.get_or_init(|| place.characters()), descendants(note, &notes));
+            let all = dots.iter().cloned().zip(characters.iter().copied());
+            all.filter(|(dot, _)| own.contains(dot)).unzip::<_, _, Vec<Dot<A>>, String>()
+        };
+        for (dot, note) in ranked.into_values() {
+            let winner = match note.dots.is_empty() {
+                true => gaps.iter().copied().find(|it: &&Note<A>| {
+                    it.pairs == note.pairs && !written(note).1.is_empty() && written(it).1 == written(note).1
+                }),
+                false if claimed.intersection(&note.dots).is_empty() => None,
+                false => winners.iter().copied().find(|it| !it.dots.intersection(&note.dots).is_empty()),
+            };
+            let Some(winner) = winner else {
+                claimed.union(&note.dots);
+                if note.dots.is_empty() {
+                    gaps.push(note)
+                } else {
+                    winners.push(note)
+                }
+                continue;
+            };
+            // The winner has replaced what this one wrote, and the removal of the note has not arrived yet.
+            if note.at != UNDONE && !winner.dots.intersection(&note.other).is_empty() {
+                found.lost.union(&winner.dots.intersection(&note.other).with((*dot).clone()));
+                continue;
+            }
+            let [(mut ours, lost), (theirs, won)] = [note, winner].map(written);
+            ours.retain(|dot| !theirs.contains(dot));
+            found.lost.extend(ours.iter().cloned().chain([(*dot).clone()]));
+            if note.at == UNDONE {
+                continue;
+            } else if lost != won {
+                found.unequal.get_or_insert_with(|| (note.clone(), CausalContext::new())).1.extend(theirs);
+            } else if !ours.is_empty() {
+                let mut kept = Note::new(Kind::Kept, note.id.clone(), note.at, 0);
+                (kept.len, kept.dots, kept.other) =
+                    (1, ours.iter().cloned().collect(), [(*dot).clone()].into_iter().collect());
+                ours.into_iter().zip(theirs).for_each(|(old, new)| push_pair(&mut kept.pairs, old, 1, new));
+                found.equal.push(kept);
+            }
+        }
+        // A set may follow a move before its removal does.
+        found.lost.union(&claimed.intersection(&place.fields.text.dots()));
+        (!found.lost.is_empty()).then_some(found)
+    }
+
+    fn settle(&self, place: &mut Edit<'_, Json<A>>) -> Result<(), Error<A>> {
+        place.erase(&self.place.part(&self.lost))?;
+        self.equal.iter().try_for_each(|kept| place.put_note(kept))?;
+        let Some((loser, won)) = &self.unequal else { return Ok(()) };
+        let (dots, characters) = self.place.characters();
+        let text: String =
+            dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
+        let bytes = conflicts::listed(text.into(), vec![Vec::new()]);
+        place.put_note(&Note { bytes, ..Note::new(Kind::Listed, loser.id.clone(), loser.at, loser.key) })
+    }
+}
+
+/// Returns the characters that a set has written, and those that later sets have put in their place.
+fn descendants<A: Actor>(note: &Note<A>, all: &[(&Dot<A>, Note<A>)]) -> CausalContext<A> {
+    let mut written = note.other.clone();
+    loop {
+        let before = written.len();
+        for (_, later) in all {
+            if !later.dots.intersection(&written).is_empty() {
+                written.union(&later.other);
+            }
+        }
+        if written.len() == before {
+            return written;
+        }
+    }
+}
+
+impl<A: Actor> Observer<'_, A> {
+    /// Notes a text whole if a set replaces a word in which this replica has concurrent keystrokes.
+    pub(super) fn replaced_words(&mut self, ours: &Json<A>, notes: Vec<&Note<A>>) {
+        let Some(text) = ours.text().filter(|_| !notes.is_empty()) else { return };
+        let (dots, characters) = ours.characters();
+        let rivals = std::cell::OnceCell::new();
+        for note in notes {
+            let position = |dot: &Dot<A>, end: usize| match text.characters().position_of(dot) {
+                Some((index, is_live)) => Some(index + usize::from(is_live && end == 0)),
+                None => ours.fields.atoms.get(dot).map(|_| end),
+            };
+            let ends =
+                note.pairs.first().and_then(|(before, _, after)| position(before, 0).zip(position(after, dots.len())));
+            let Some(region) = ends.map(|(start, end)| start..end.max(start)) else {
+                self.findings.is_due = true;
+                continue;
+            };
+            let is_claimed = |at: &usize| note.dots.contains(&dots[*at]);
+            let claimed = Vec::from_iter(region.clone().filter(is_claimed));
+            if claimed.len() as u64 == note.len && claimed.len() == region.len() {
+                continue;
+            }
+            self.findings.is_due = true;
+            let rivals: &Vec<_> = rivals.get_or_init(|| ours.notes(&[Kind::Replaced]));
+            if rivals
+                .iter()
+                .any(|(dot, it)| !self.merge.gone().contains(dot) && !it.dots.intersection(&note.dots).is_empty())
+            {
+                continue;
+            }
+            let is_cut =
+                (claimed.len() as u64) < note.len && self.merge.own.covers(&note.dots) && !note.other.is_empty();
+            let is_cut = is_cut && self.carried(0).intersection(&note.dots).is_empty();
+            let is_joined = |one: usize, other: usize| is_in_word(characters[one]) && is_in_word(characters[other]);
+            let touches = |at: &usize| match (claimed.first(), claimed.last()) {
+                (Some(first), _) if at < first => at + 1 == *first && is_joined(*at, *first),
+                (_, Some(last)) if at > last => *at == last + 1 && is_joined(*at, *last),
+                (first, _) => first.is_some(),
+            };
+            let typed = region.filter(|at| !is_claimed(at) && !self.merge.gone().contains(&dots[*at])).filter(touches);
+            let typed: CausalContext<A> = typed.map(|at| dots[at].clone()).collect();
+            if is_cut || !typed.is_empty() {
+                self.list(ours, note.key, typed);
+            }
+        }
+    }
+}

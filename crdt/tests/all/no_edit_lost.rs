@@ -1,0 +1,199 @@
+//! No edit of a document is lost or misplaced in silence: between peers, and between devices and a hub.
+#![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+
+mod model;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crdt::hub::{Author, Device, Status};
+use crdt::prelude::*;
+use crdt::{Memory, Options};
+
+use crate::hub::Node;
+use model::{Edits, Model, Step, View, World, defaults};
+
+const START_MS: u64 = 1_800_000_000_000;
+
+/// The clocks and the randomness of a run.
+struct Environment {
+    random: fastrand::Rng,
+    time_ms: Arc<AtomicU64>,
+}
+
+impl Environment {
+    fn new(seed: u64) -> Self {
+        Self { random: fastrand::Rng::with_seed(!seed), time_ms: Arc::new(START_MS.into()) }
+    }
+
+    fn clock(&mut self) -> impl FnMut() -> u64 + use<> {
+        let (time_ms, skew_ms) = (Arc::clone(&self.time_ms), self.random.u64(..20));
+        move || time_ms.fetch_add(1, Ordering::Relaxed) + skew_ms
+    }
+
+    fn peer(&mut self, storage: &Memory, version: usize) -> Durable<Json, Memory> {
+        let mut random = self.random.fork();
+        let options = Options::new(self.clock(), move || Ok(ActorId(random.u64(..))));
+        let mut peer = Durable::<Json, _>::open_with(storage.clone(), options).unwrap();
+        peer.initialize(defaults(version)).unwrap();
+        peer
+    }
+
+    fn device(&mut self, storage: &Memory, version: usize) -> Device<Memory> {
+        let mut random = self.random.fork();
+        let mut device =
+            Device::open(storage.clone(), self.clock(), move || Ok(random.u128(..).to_le_bytes())).unwrap();
+        device.initialize(defaults(version)).unwrap();
+        device
+    }
+}
+
+/// Replicas that sync with each other. Each runs another version of the app.
+struct Peers {
+    environment: Environment,
+    all: [(Durable<Json, Memory>, Memory); 3],
+}
+
+impl Peers {
+    fn new(seed: u64) -> Self {
+        let mut environment = Environment::new(seed);
+        let storages = [0, 1, 2].map(|version| (version, Memory::default()));
+        let all = storages.map(|(version, storage)| (environment.peer(&storage, version), storage));
+        Self { environment, all }
+    }
+}
+
+impl World for Peers {
+    const WRITERS: usize = 3;
+
+    fn read(&mut self, writer: usize) -> View {
+        View::of(&self.all[writer].0)
+    }
+
+    fn edit(&mut self, writer: usize, step: &Step) {
+        match (step, &mut self.all[writer].0) {
+            (Step::Undo, peer) => drop(peer.undo().unwrap()),
+            (_, peer) => peer.edit(|root| step.apply(root)).unwrap(),
+        }
+    }
+
+    fn sync(&mut self, one: usize, other: usize) {
+        let [(one, _), (other, _)] = self.all.get_disjoint_mut([one, other]).unwrap();
+        if self.environment.random.bool() {
+            return sync(one, other).unwrap();
+        }
+        // Their states cross, so both make each repair.
+        for _ in 0..10 {
+            let states = [one.state().clone(), other.state().clone()];
+            if states[0] == states[1] {
+                return;
+            }
+            one.merge(&states[1]).and(other.merge(&states[0])).unwrap();
+        }
+        panic!("the peers do not come to rest");
+    }
+
+    fn disturb(&mut self, random: &mut fastrand::Rng) {
+        let version = random.usize(..3);
+        let digests: Vec<_> = self.all.iter().map(|(peer, _)| peer.state().digest()).collect();
+        let (peer, storage) = &mut self.all[version];
+        if random.bool() {
+            *peer = self.environment.peer(storage, version);
+        } else if peer.all_conflicts().is_empty() {
+            assert!(matches!(peer.compact(&digests), Ok(()) | Err(EditError::Behind)));
+        }
+    }
+
+    fn settle(&mut self) {
+        (0..9).for_each(|round| self.sync(round % 3, (round + 1) % 3));
+        assert!(self.all.iter().all(|(peer, _)| peer.state() == self.all[0].0.state()), "the peers come to rest");
+    }
+}
+
+/// Three devices with different versions of the app, and a backend that edits at their hub.
+struct Devices {
+    environment: Environment,
+    all: [(Device<Memory>, Memory); 3],
+    node: Node,
+}
+
+impl Devices {
+    fn new(seed: u64) -> Self {
+        let mut environment = Environment::new(seed);
+        let storages = [0, 1, 2].map(|version| (version, Memory::default()));
+        let all = storages.map(|(version, storage)| (environment.device(&storage, version), storage));
+        let mut node = Node::default();
+        node.author = Author::resume(ActorId(environment.random.u64(..)), &node.hub);
+        Self { environment, all, node }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.environment.time_ms.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl World for Devices {
+    const WRITERS: usize = 4;
+
+    fn read(&mut self, writer: usize) -> View {
+        View::of(self.all.get(writer).map_or_else(|| self.node.hub.json(), |(device, _)| device))
+    }
+
+    fn edit(&mut self, writer: usize, step: &Step) {
+        let now_ms = self.now_ms();
+        match (step, self.all.get_mut(writer)) {
+            (Step::Undo, Some((device, _))) => drop(device.undo().unwrap()),
+            (_, Some((device, _))) => device.edit(|root| step.apply(root)).unwrap(),
+            (_, None) => {
+                let part = self.node.hub.edit(&mut self.node.author, now_ms, |root| step.apply(root)).unwrap();
+                self.node.store(part);
+            }
+        }
+    }
+
+    fn sync(&mut self, one: usize, other: usize) {
+        for writer in [one, other].into_iter().filter(|writer| *writer < 3) {
+            self.node.sync(&mut self.all[writer].0);
+            assert_eq!(self.all[writer].0.status(), Status::Synced);
+        }
+    }
+
+    fn disturb(&mut self, random: &mut fastrand::Rng) {
+        let (version, now_ms) = (random.usize(..3), self.now_ms());
+        match random.u8(..3) {
+            0 => self.all[version].0 = self.environment.device(&self.all[version].1, version),
+            1 => {
+                self.node.hub = crdt::hub::Hub::default();
+                self.node.load();
+            }
+            _ => {
+                self.node.hub.compact_early(&mut self.node.author, now_ms, crdt::hub::Horizon::Now, true).unwrap();
+                self.node.store(crdt::hub::Part::Snapshot);
+            }
+        }
+    }
+
+    fn settle(&mut self) {
+        (0..6).for_each(|round| self.sync(round % 3, 3));
+    }
+}
+
+fn check<W: World>(new_world: fn(u64) -> W, edits: Edits, runs: u64) {
+    seeds::range(runs).for_each(|seed| Model::new(seed, edits).run(&mut new_world(seed)));
+}
+
+#[test]
+fn every_edit_of_peers_shows_or_was_replaced_or_is_listed() {
+    check(Peers::new, Edits::All, 500);
+}
+
+#[test]
+fn every_edit_of_devices_shows_or_was_replaced_or_is_listed() {
+    check(Devices::new, Edits::All, 500);
+}
+
+#[test]
+fn edits_of_different_members_elements_and_words_make_no_conflict() {
+    check(Peers::new, Edits::Disjoint, 200);
+    check(Devices::new, Edits::Disjoint, 200);
+}
