@@ -59,8 +59,8 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     /// Set if edits are queued like other records.
     deferral: Option<Deferral<S>>,
     defaults: Option<Overlay<S>>,
-    /// Whether it repairs what it merges. A device leaves most of that to its node.
-    repairs: bool,
+    /// Whether it is a device, which leaves most repairs to its node.
+    has_node: bool,
 }
 
 /// The parts of the state before the deferred edits that a rebase of them needs.
@@ -143,7 +143,7 @@ where
         let minter = minter(id, &state);
         let replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
         let (undo, subscribers) = (UndoStack::new(options.undo_steps), Subscribers::default());
-        let (group, deferral, defaults, repairs) = (None, None, None, true);
+        let (group, deferral, defaults, has_node) = (None, None, None, false);
         let mut durable = Self {
             replica,
             id,
@@ -156,7 +156,7 @@ where
             dropped_bytes,
             deferral,
             defaults,
-            repairs,
+            has_node,
         };
         if is_new {
             // It is stored with the next write, so a replica on a full disk can still be read.
@@ -466,7 +466,9 @@ where
 
     /// Stores a delta that is about to be merged as this actor's next change.
     fn store_own(&mut self, delta: &Delta<S>, wall_ms: u64) -> Result<(), Error<A>> {
-        let change = self.history.next(self.replica.actor(), wall_ms, delta.to_bytes());
+        let actor = self.replica.actor();
+        let at_ms = if self.has_node { self.history.time_after_all(actor, wall_ms) } else { wall_ms };
+        let change = self.history.next(actor, at_ms, delta.to_bytes());
         if let Some(deferral) = &mut self.deferral {
             if !self.log.has_deferred() {
                 deferral.last_dot = self.replica.state().context().max(self.replica.actor());
@@ -534,7 +536,7 @@ where
     type Store = S;
 
     fn history(&mut self) -> Result<&History<A>, Error<A>> {
-        if self.repairs {
+        if !self.has_node {
             self.repair()?;
         }
         if self.log.has_pending() {

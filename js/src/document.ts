@@ -21,6 +21,17 @@ export interface Peer {
   state: Json;
 }
 
+/** An edit that does not show as it was written, because of a concurrent one. */
+export interface Conflict {
+  /** The name by which it is resolved. It is the same on all devices and nodes, and changes with the values that do not show. */
+  id: string;
+  kind: "siblings" | "removed-member" | "removed-element" | "text" | "record" | "move";
+  /** The place. For a removed element it is that of its array. */
+  path: Path;
+  /** The value that shows, which is `null` for a removed element, and then the others. For a move they are its destinations. */
+  values: Json[];
+}
+
 export interface DocumentEvents {
   change: Change[];
   status: Status;
@@ -28,7 +39,7 @@ export interface DocumentEvents {
   unsent: number;
 }
 
-/** The values with which a document starts, or a function that sets them, for example to create texts. */
+/** The default values of a document, or a function that sets them, for example to create texts. */
 export type Initial<T = Json> = Input<T> | ((draft: Draft<T>) => void);
 
 export interface EditOptions {
@@ -78,6 +89,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #polled: Status = { state: "offline" };
   #closed?: Promise<void>;
   #presence = "null";
+  /** The steps that write the defaults. They are not stored, so each load supplies them again. */
+  #defaults?: string;
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
@@ -157,14 +170,34 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#get(path) as At<T, P> | undefined;
   }
 
-  /** Returns the different values that concurrent writes have left at a path, the winner first. `set` replaces them all. */
+  /** Returns the different values that a path could have, the one that shows first. A `set` of one of them resolves its conflicts. */
   siblings(path: PathOf<T>): Json[] {
     return this.#call<Json[]>("siblings", stringifyPath(path)).result;
   }
 
-  /** Returns the paths that have several siblings. */
+  /** Returns the paths that have conflicts. */
   conflicts(): Path[] {
     return this.#call<Path[]>("conflicts").result;
+  }
+
+  /** Returns every conflict, with its kind, its place and its values. */
+  allConflicts(): Conflict[] {
+    return this.#call<Conflict[]>("allConflicts").result;
+  }
+
+  /** Resolves a conflict by choosing one of its `values`. That is an edit. Resolves to `false` if the conflict is gone or has changed. */
+  resolve(id: string, choice: number): Promise<boolean> {
+    return this.#decide("resolve", stringify([id, choice]));
+  }
+
+  /** Resolves a conflict in favour of its second value, the first that does not show. */
+  restore(id: string): Promise<boolean> {
+    return this.resolve(id, 1);
+  }
+
+  /** Resolves a conflict in favour of what shows. */
+  dismiss(id: string): Promise<boolean> {
+    return this.resolve(id, 0);
   }
 
   /**
@@ -196,13 +229,18 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   /**
-   * Gives a document that is still empty on this device its initial values, and resolves to whether it was.
-   * They lose against every edit, and count once however many devices supply them.
+   * Supplies the app's default values, and resolves to whether the document is still empty on this device. A default shows where
+   * nothing has been written, counts once and stays removed. Supplying it is no edit: it is stored with the next one.
    */
   initialize(initial: Initial<T>): Promise<boolean> {
+    const supply = (): boolean => {
+      const [steps, wasEmpty] = [stepsOf(initial as Initial), this.#call<boolean>("isEmpty").result];
+      const isFirst = this.#announce(this.#call<boolean>("initialize", steps));
+      if (isFirst || !wasEmpty) this.#defaults = steps;
+      return isFirst;
+    };
     // Waiting for a turn would hold back later edits, whose indexes would become stale.
-    if (this.#isCurrent && !this.#call<boolean>("isEmpty").result) return Promise.resolve(false);
-    return this.#inOrder(() => this.#announce(this.#call<boolean>("initialize", stepsOf(initial as Initial))));
+    return this.#isCurrent ? new Promise((resolve) => resolve(supply())) : this.#inOrder(supply);
   }
 
   /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
@@ -212,16 +250,16 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** Reverts the latest edit or group made through this object, and resolves to whether there was one. Others' edits stay. */
   undo(): Promise<boolean> {
-    return this.#revert("undo");
+    return this.#decide("undo");
   }
 
   redo(): Promise<boolean> {
-    return this.#revert("redo");
+    return this.#decide("redo");
   }
 
   /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. */
   reset(): Promise<void> {
-    return this.#inOrder(() => (this.#unsubscribe(), void this.#announce(this.#call("reset"))));
+    return this.#inOrder(() => this.#clear("reset"));
   }
 
   /**
@@ -229,7 +267,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * confirmed the deletion. A document that was created under the key meanwhile stays.
    */
   delete(): Promise<void> {
-    return this.#inOrder(() => (this.#unsubscribe(), void this.#announce(this.#call("delete"))));
+    return this.#inOrder(() => this.#clear("delete"));
   }
 
   /** Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none. */
@@ -338,9 +376,10 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return stored;
   }
 
-  #revert(operation: "undo" | "redo"): Promise<boolean> {
+  /** Makes an edit that tells whether it had anything to do. */
+  #decide(operation: "undo" | "redo" | "resolve", argument?: string): Promise<boolean> {
     let response: Response<boolean>;
-    return this.#atOnce(() => (response = this.#call<boolean>(operation))).then(() => response.result);
+    return this.#atOnce(() => (response = this.#call<boolean>(operation, argument))).then(() => response.result);
   }
 
   #newBatch(): Batch {
@@ -371,6 +410,12 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#turn(() => (leave(), change())).finally(leave);
   }
 
+  #clear(operation: "reset" | "delete"): void {
+    this.#unsubscribe();
+    this.#announce(this.#call(operation));
+    this.#defaults = undefined;
+  }
+
   #unsubscribe(): void {
     this.#channel?.close(this.#call("disconnect").blobs[0]!);
     [this.#channel, this.#inbox] = [undefined, []];
@@ -399,6 +444,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
       throw error;
     }
     this.#call("presence", this.#presence);
+    if (this.#defaults !== undefined) this.#call("initialize", this.#defaults);
     if (!this.#hasListeners) return;
     this.#call("subscribe");
     this.#emitChanges([{ kind: "value", path: [], value: this.value as Json, isLocal: false }]);

@@ -20,6 +20,11 @@ export interface Draft<T = Json> {
   insert<P extends PathOf<T>>(path: P, index: number, value: ElementInput<At<T, P>>): void;
   /** Moves an element of an array. Concurrent edits of it follow. */
   move<P extends PathOf<T>>(path: PathTo<T, P, readonly unknown[]>, from: number, to: number): void;
+  /**
+   * Moves a value to another array or object, with its texts and counters. Concurrent edits of it follow. `to` ends in a key, or in
+   * the element before which it goes; the array's length appends. Both paths name places as they are before the move.
+   */
+  moveTo(from: PathOf<T>, to: PathOf<T>): void;
   /** Replaces a value with a text, which devices can then edit together. It reads as a string. Of texts that are created concurrently, one shows. */
   setText<P extends PathOf<T>>(path: PathTo<T, P, string>, text: string): void;
   /** Replaces a range of a text, in UTF-16 code units. */
@@ -41,7 +46,7 @@ export function record<T>(change: (draft: Draft<T>) => unknown, isReverted = fal
   const step = (name: keyof Draft, count: number) => (...given: unknown[]) => {
     if (isOver) throw new TypeError("a draft can be used only until the function of its edit returns");
     if (given.length < count) throw new TypeError(`${name} takes ${count} arguments`);
-    if (isReverted && (count > 2 || [given[0]].flat().some((key) => typeof key === "number"))) {
+    if (isReverted && (count > 2 || given.slice(0, name === "moveTo" ? 2 : 1).flat().some((key) => typeof key === "number"))) {
       throw new Error("earlier edits could not be stored and were reverted, so the indexes of this one are stale");
     }
     let json = `["${name}",${stringifyPath(given[0])}`;
@@ -55,6 +60,7 @@ export function record<T>(change: (draft: Draft<T>) => unknown, isReverted = fal
     push: step("push", 2),
     insert: step("insert", 3),
     move: step("move", 3),
+    moveTo: step("moveTo", 2),
     setText: step("setText", 2),
     splice: step("splice", 4),
   });

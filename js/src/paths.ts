@@ -5,15 +5,23 @@ import type { Json, JsonInput } from "./engine.js";
 /** The way from the root of a document to a value: keys of objects, and indexes of arrays. */
 export type Path = readonly (string | number)[];
 
+/** Names the record in an array whose member `id`, `_id`, `uuid` or `key` has this value, wherever it is. */
+export interface ById {
+  id: string | number;
+}
+
+/** A path in which an element may be named by its id. */
+type AnyPath = readonly (string | number | ById)[];
+
 /** The paths into a `T`. They are checked to a depth of six, which ends a recursive type. */
 export type PathOf<T, Depth extends 0[] = []> = Json extends T
-  ? Path
+  ? AnyPath
   : Depth["length"] extends 6
-    ? Path
+    ? AnyPath
     : readonly [] | Deeper<NonNullable<T>, [...Depth, 0]>;
 
 type Deeper<T, Depth extends 0[]> = T extends readonly (infer Element)[]
-  ? readonly [number, ...PathOf<Element, Depth>]
+  ? readonly [number | ById, ...PathOf<Element, Depth>]
   : T extends object
     ? { [Key in keyof T & string]-?: readonly [Key, ...PathOf<T[Key], Depth>] }[keyof T & string]
     : never;

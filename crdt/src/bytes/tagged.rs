@@ -19,7 +19,7 @@ pub(crate) const FIELDS: u8 = 64;
 pub(crate) const OPAQUE: u8 = 128;
 
 /// The hash of the type of a field that is named by its position.
-const POSITIONAL: [u8; 3] = [0; 3];
+pub(crate) const POSITIONAL: [u8; 3] = [0; 3];
 /// Separates the name of a field from that of the type in its box.
 #[cfg(feature = "hub")]
 pub(crate) const IN_BOX: char = '\t';

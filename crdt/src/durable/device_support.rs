@@ -30,7 +30,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
 
     /// Makes it repair only when it is told to.
     pub(crate) fn leave_repairs_to_node(&mut self) {
-        self.repairs = false;
+        self.has_node = true;
     }
 
     pub(crate) fn findings(&mut self) -> &mut Findings<ActorId> {

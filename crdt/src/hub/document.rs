@@ -124,6 +124,12 @@ impl Hub {
         paths
     }
 
+    /// Returns the conflicts of the JSON. A typed document has [siblings](Self::conflicts) only.
+    #[must_use]
+    pub fn all_conflicts(&self) -> Vec<crate::Conflict> {
+        if self.is_typed() { Vec::new() } else { self.json().all_conflicts() }
+    }
+
     /// Returns the concurrent values at a path, the one that shows first.
     #[must_use]
     pub fn conflicts(&self, path: &[PathSegment]) -> Vec<Value> {

@@ -13,6 +13,10 @@ use crate::{Edit, Error, Json, PathSegment};
 pub enum Change {
     Set(Value),
     SetText(String),
+    /// Sets one of the values that the place could have, and resolves all its conflicts.
+    Choose(Value),
+    /// Resolves the conflict with this id by choosing one of its values.
+    Resolve(String, usize),
     Remove,
     /// An amount, and the sum. That is set instead if all increments together would overflow.
     Add(i64, Value),
@@ -34,7 +38,10 @@ impl Change {
     /// Those of the method of [`Edit`] that it stands for.
     pub fn apply(self, path: &[PathSegment], root: &mut Edit<'_, Json>) -> Result<(), Error<ActorId>> {
         match self {
-            Self::Set(value) => root.at(path, |place| place.set(value)),
+            // A Redis client that sets an array has not seen its removed elements.
+            Self::Set(value) => root.at(path, |place| place.or_fail_all(|place| place.write(&value))),
+            Self::Choose(value) => root.at(path, |place| place.set_and_resolve(&value, |_| true)),
+            Self::Resolve(id, choice) => root.resolve(&id, choice).map(drop),
             Self::SetText(text) => root.at(path, |place| place.set_text(&text)),
             Self::Remove => root.remove_at(path),
             Self::Add(amount, sum) => root.at(path, |place| match place.add(amount) {

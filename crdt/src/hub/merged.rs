@@ -230,6 +230,7 @@ impl<C: Synced> Merged<C> {
             return Part::None;
         }
         let actor = *self.replica.actor();
+        let wall_ms = self.history.time_after_all(&actor, wall_ms);
         let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
         change.write(&mut part);
         author.0 = Some((actor, change.head()));

@@ -15,7 +15,7 @@ use crate::kernel::stable::Keep;
 use crate::{Delta, Digest, DotStore, Edit, Error, State};
 
 /// The furthest that a timestamp may be ahead of the wall clock: one minute.
-const MAX_AHEAD_MS: u64 = 60_000;
+pub(crate) const MAX_AHEAD_MS: u64 = 60_000;
 /// The most steps of one repair. It ends one that a faulty writer has made endless.
 const MAX_REPAIR_STEPS: usize = 10_000;
 
@@ -397,7 +397,6 @@ impl<S: DotStore> Replica<S> {
 
     /// Prepares the next step of a repair that has had so many, if there is one. The caller must [take](Self::take) it.
     pub(crate) fn prepare_repair(&mut self, wall_ms: u64, steps: usize) -> Result<Option<Delta<S>>, Error<S::Actor>> {
-        assert!(steps < std::env::var("STEPS").map_or(60, |it| it.parse().unwrap()), "TEMPORARY endless");
         if !self.findings.is_due {
             return Ok(None);
         }

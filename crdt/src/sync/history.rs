@@ -6,6 +6,7 @@ use causal::{Actor, ActorBytes, DecodeError, MAX_COUNTER, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::bytes::{put_counted, put_varint};
+use crate::kernel::replica::MAX_AHEAD_MS;
 use crate::{Delta, Patch, StoreBytes, SyncError};
 
 /// The size of the changes that are kept: those of about 2,500 keystrokes.
@@ -49,6 +50,10 @@ impl<A> Default for Version<A> {
 impl<A: Actor> Version<A> {
     pub(crate) fn of(&self, actor: &A) -> Head {
         self.0.get(actor).copied().unwrap_or_default()
+    }
+
+    fn latest(&self) -> Option<(u64, A)> {
+        self.0.iter().map(|(actor, head)| (head.at_ms, actor)).max().map(|(at_ms, actor)| (at_ms, actor.clone()))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -197,11 +202,24 @@ pub struct History<A> {
     pub(crate) version: Version<A>,
     pub(crate) recent: VecDeque<Change<A>>,
     pub(crate) bytes: usize,
+    /// The latest time of any change, and its actor.
+    latest: Option<(u64, A)>,
 }
 
 impl<A: Actor> History<A> {
     pub(crate) fn new(version: Version<A>, recent: Vec<Change<A>>) -> Self {
-        Self { version, bytes: recent.iter().map(|it| CHANGE_BYTES + it.delta.len()).sum(), recent: recent.into() }
+        let (bytes, latest) = (recent.iter().map(|it| CHANGE_BYTES + it.delta.len()).sum(), version.latest());
+        Self { version, recent: recent.into(), bytes, latest }
+    }
+
+    /// Returns the time for an actor's next change that follows those of all others, unless one is a minute ahead of the wall
+    /// clock. A node loads changes by their times, and must know which of them had seen which.
+    pub(crate) fn time_after_all(&self, actor: &A, wall_ms: u64) -> u64 {
+        let latest = self
+            .latest
+            .as_ref()
+            .filter(|(at_ms, other)| other != actor && *at_ms < wall_ms.saturating_add(MAX_AHEAD_MS));
+        latest.map_or(wall_ms, |(at_ms, _)| wall_ms.max(at_ms + 1))
     }
 
     /// Forgets the changes that a version includes. They may hold removed values.
@@ -220,9 +238,14 @@ impl<A: Actor> History<A> {
     /// Adds a step, and returns the number of old changes that it has pushed out.
     pub(crate) fn record(&mut self, step: Step<A>) -> usize {
         match step {
-            Step::Jump(version) => self.version.join(&version),
+            Step::Jump(version) => {
+                self.version.join(&version);
+                self.latest = self.version.latest();
+            }
             Step::Change(change) => {
-                self.version.raise(&change.actor, change.head());
+                let head = change.head();
+                self.version.raise(&change.actor, head);
+                self.latest = self.latest.take().max(Some((head.at_ms, change.actor.clone())));
                 self.bytes += CHANGE_BYTES + change.delta.len();
                 self.recent.push_back(change);
             }

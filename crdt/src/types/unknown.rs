@@ -11,13 +11,13 @@ pub(crate) mod view;
 use causal::{Actor, ActorBytes, ActorId, CausalContext, DecodeError, DotFun, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes};
-use crate::bytes::tagged::{BOX, EMPTY, FIELDS, FieldId, FieldUse, ITEMS, MAP, NUMBER, OPAQUE, VALUES, VARINTS};
+use crate::bytes::tagged::{
+    BOX, EMPTY, FIELDS, FieldId, FieldUse, ITEMS, MAP, NUMBER, OPAQUE, POSITIONAL, VALUES, VARINTS,
+};
 use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::types::bytes::read_box;
-use crate::{
-    Boxed, Contribution, DotMap, DotStore, Edit, Error, Held, Seq, StoreBytes, StoreReader, StoreWriter, dot_store,
-};
+use crate::{Boxed, Contribution, DotMap, DotStore, Edit, Error, Held, Seq, StoreBytes, StoreReader, StoreWriter};
 
 /// The fields of a [derived](crate::Crdt) struct that other versions of the app have. Every such struct has one field of
 /// this type. They are saved, merged and synced, and removed with their struct.
@@ -54,15 +54,48 @@ impl<A: Actor> Default for Any<A> {
     }
 }
 
-dot_store!(Any<A: Actor> by A {
-    values: DotFun<A, Held<Vec<u8>>>,
-    number: DotFun<A, Contribution<A>>,
-    map: Boxed<DotMap<Vec<u8>, Any<A>>>,
-    inner: Boxed<Any<A>>,
-    varints: Boxed<Seq<A, u64>>,
-    items: Boxed<Seq<A, Vec<u8>>>,
-    fields: Unknown<A>,
-});
+impl<A: Actor> DotStore for Any<A> {
+    type Actor = A;
+
+    const HAS_PAYLOADS: bool = true;
+
+    crate::__by_field!(
+        { values number map inner varints items fields }
+        agrees join join_delta group visitors clear copies removed_by revert
+    );
+
+    /// The edits inside a removed element of a list do not show, as in an app that has the type.
+    fn shows(&self) -> bool {
+        let Self { values, number, map, inner, varints, items, fields } = self;
+        match self.list_items() {
+            Some(all) => all.iter().any(|(_, item)| item.positional(0).is_some_and(|present| present.shows())),
+            None => {
+                [values.shows(), number.shows(), varints.shows(), items.shows()].contains(&true)
+                    || map.shows()
+                    || inner.shows()
+                    || fields.shows()
+            }
+        }
+    }
+}
+
+impl<A: Actor> Any<A> {
+    fn positional(&self, at: u8) -> Option<&Self> {
+        self.fields.iter().find(|(id, _)| *id.name == [at] && id.kind == POSITIONAL).map(|(_, part)| part)
+    }
+
+    /// Returns the items, if it has the structure of a list: a sequence of slots, and a map from dots to pairs.
+    fn list_items(&self) -> Option<&DotMap<Vec<u8>, Self>> {
+        /// An actor, and at least one byte of a counter.
+        const MIN_ID_BYTES: usize = 9;
+        let is_pair =
+            |any: &Self| any.fields.iter().all(|(id, _)| id.kind == POSITIONAL && matches!(*id.name, [0 | 1]));
+        let is_item =
+            |(id, item): (&Vec<u8>, &Self)| id.len() >= MIN_ID_BYTES && !item.fields.is_bottom() && is_pair(item);
+        let has_slots = self.positional(0).is_none_or(|slots| slots.items.store().is_some());
+        self.positional(1)?.map.store().filter(|items| has_slots && is_pair(self) && items.iter().all(is_item))
+    }
+}
 
 impl<A: Actor> Unknown<A> {
     /// Returns the names of the unknown fields that have contents.

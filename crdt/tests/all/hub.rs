@@ -39,7 +39,7 @@ impl Node {
                 Ok(Task::Push(push)) => {
                     let answer = match self.hub.push(&Request::from_bytes(&push).unwrap()) {
                         Ok((part, answer)) => {
-                            let repair = self.hub.repair(&mut self.author, 1).unwrap();
+                            let repair = self.hub.repair(&mut self.author, 1_800_000_000_000).unwrap();
                             (self.store(part.and(repair)), answer).1
                         }
                         Err(problem) => (self.load(), problem.to_answer()).1,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 
 use crdt::hub::{Device, Secret, Status};
-use crdt::{Bias, ChangeEvent, ChangeKind, DotStore as _, Json, Loaded, Storage, Text, TextCursor, Unit};
+use crdt::{Bias, ChangeEvent, ChangeKind, Conflict, DotStore as _, Json, Loaded, Storage, Text, TextCursor, Unit};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -76,6 +76,10 @@ fn event(change: &ChangeEvent) -> String {
     format!(r#"{{"kind":{fields},"path":{},"isLocal":{}}}"#, path_value(&change.path), change.is_local)
 }
 
+fn conflict(it: Conflict) -> Value {
+    json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values})
+}
+
 fn status(status: &Status) -> Value {
     match status {
         Status::Syncing => json!({"state": "syncing"}),
@@ -135,6 +139,11 @@ impl Document {
             },
             "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
             "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),
+            "allConflicts" => return Ok(device.all_conflicts().into_iter().map(conflict).collect()),
+            "resolve" => {
+                let (id, choice) = (text(&argument[0])?, index(&argument[1])?);
+                return Ok(device.edit(|root| root.resolve(id, choice))?.into());
+            }
             "cursor" | "indexOf" => return self.locate(argument, bytes, blobs),
             "undo" => return Ok(device.undo()?.into()),
             "redo" => return Ok(device.redo()?.into()),
@@ -142,7 +151,7 @@ impl Document {
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
             "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
             "create" => device.create(|root| edit(argument, root))?,
-            "isEmpty" => return Ok(device.is_bottom().into()),
+            "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),
             "subscribe" => self.changes = Some(device.subscribe()),
             "save" => device.save()?,

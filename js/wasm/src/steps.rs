@@ -13,8 +13,10 @@ pub(crate) fn index(value: &Value) -> Result<usize, &'static str> {
 }
 
 pub(crate) fn path(value: &Value) -> Result<Vec<PathSegment>, &'static str> {
-    let segment = |it: &Value| {
-        it.as_str().map_or_else(|| index(it).map(PathSegment::Index), |name| Ok(PathSegment::Name(name.to_owned())))
+    let segment = |it: &Value| match it {
+        Value::String(name) => Ok(PathSegment::Name(name.clone())),
+        Value::Object(record) => record.get("id").cloned().map(PathSegment::id).ok_or("a record is named as { id }"),
+        _ => index(it).map(PathSegment::Index),
     };
     value.as_array().ok_or("a path must be an array of keys and indexes")?.iter().map(segment).collect()
 }
@@ -35,12 +37,31 @@ fn require(place: &mut Edit<'_, Json>, wanted: &str) -> Result<(), String> {
     }
 }
 
+fn move_to(from: &[PathSegment], to: &[PathSegment], root: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    if let Some((last, parent)) = to.split_last() {
+        let wanted = if matches!(last, PathSegment::Name(_)) { "object" } else { "array" };
+        root.at(parent, |parent| Ok(require(parent, wanted)))??;
+    }
+    root.move_value(from, to).map_err(|why| match why {
+        EditError::TooDeep => {
+            "a value cannot move into itself, to or from the root, or beyond the deepest level".into()
+        }
+        EditError::OutOfRange { len: 0, .. } => "there is no such value or index".into(),
+        other => other.into(),
+    })
+}
+
 /// Executes `[name, path, argument ..]`, of whose path `rest` is left.
 fn execute(step: &Value, rest: &[PathSegment], it: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
     let (first, second) = (&step[2], &step[3]);
     Ok(match (text(&step[0])?, rest) {
         _ if rest.len() > MAX_DEPTH.into() => Err(EditError::TooDeep),
+        ("moveTo", _) => return move_to(rest, &path(first)?, it),
         ("remove", _) => it.remove_at(rest),
+        (_, [record @ PathSegment::Id(id), rest @ ..]) => {
+            let index = it.index_of(record).map_err(|_| format!("there is no record with the id {id}"))?;
+            return execute(step, rest, &mut it.index(index)?);
+        }
         (_, [PathSegment::Index(index), rest @ ..]) => return execute(step, rest, &mut it.index(*index)?),
         (_, [PathSegment::Name(name), rest @ ..]) => {
             require(it, "object")?;

@@ -68,16 +68,41 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// [`Error::TooDeep`]; [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn set(&mut self, value: impl Into<Value>) -> Result<(), Error<A>> {
         let value = value.into();
-        self.or_fail_all(|place| place.write(&value))
+        // An object is set by writers that have seen nothing of what is hidden in it.
+        self.set_and_resolve(&value, |old| {
+            old.is_array() && (old.equals(&value) || old.alternatives().contains(&value))
+        })
     }
 
-    pub(super) fn write(&mut self, value: &Value) -> Result<(), Error<A>> {
+    /// Sets the value. If `is_chosen` is true of the old one, it resolves the conflicts of what is hidden in that too.
+    pub(crate) fn set_and_resolve(
+        &mut self,
+        value: &Value,
+        is_chosen: impl FnOnce(&Json<A>) -> bool,
+    ) -> Result<(), Error<A>> {
+        self.or_fail_all(|place| {
+            if let Some(old) = place.base.filter(|old| (value.is_array() || value.is_object()) && old.shows()) {
+                let mut hidden = old.find_conflicts(false);
+                hidden.retain(|it| !it.address.is_empty());
+                if !hidden.is_empty() && is_chosen(old) {
+                    hidden.iter().try_for_each(|it| place.drop_conflict(it))?;
+                }
+            }
+            place.write(value)
+        })
+    }
+
+    pub(crate) fn write(&mut self, value: &Value) -> Result<(), Error<A>> {
         let kind = if value.is_string() { Atom::Text } else { Atom::of(value) };
         if !matches!(kind, Atom::Object | Atom::Array | Atom::Text) || self.kind().as_ref() != Some(&kind) {
             return self.clear().and_then(|()| self.fill(value, None));
         }
         let mut old = self.contents();
-        self.drop_chosen_conflicts(&old, value)?;
+        if old.note_kinds().any(|(_, kind)| matches!(kind, Kind::Listed | Kind::Overruled)) {
+            let is_noted = |kind| matches!(kind, ConflictKind::Text | ConflictKind::Record | ConflictKind::Move);
+            let own = old.find_conflicts(false).into_iter().filter(|it| it.address.is_empty() && is_noted(it.kind));
+            own.into_iter().try_for_each(|it| self.drop_conflict(&it))?;
+        }
         // Two replicas that each kept another sibling in place would remove both.
         let replaces = old.has_siblings() && (kind != Atom::Object || old.kinds().len() > 1);
         if old.has_siblings() && !replaces {
@@ -92,17 +117,6 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         if replaces { self.replace(value, Some(&old), arrivals) } else { self.assign(&old, value, arrivals) }?;
         debug_assert!(arrivals.is_empty(), "every record that has left arrives");
         Ok(())
-    }
-
-    fn drop_chosen_conflicts(&mut self, old: &Json<A>, value: &Value) -> Result<(), Error<A>> {
-        let mut found = old.find_conflicts(false);
-        found.retain(|it| {
-            !it.address.is_empty() || !matches!(it.kind, ConflictKind::Siblings | ConflictKind::RemovedMember)
-        });
-        let is_chosen = !found.is_empty() && (old.equals(value) || old.alternatives().contains(value));
-        // The root is set by backends that have seen none of them.
-        let is_chosen = is_chosen && (self.depth > 0 || old.is_array());
-        found.iter().filter(|it| it.address.is_empty() || is_chosen).try_for_each(|it| self.drop_conflict(it))
     }
 
     /// Replaces the value with a text, which replicas can then edit together through [`Self::text`]. Of texts that are set

@@ -211,26 +211,36 @@ impl<A: Actor> Json<A> {
 
     /// Returns what this place would be with each value of its conflicts that are no siblings.
     pub(super) fn alternatives(&self) -> Vec<Value> {
-        let is_sibling = |it: &Found<'_, A>| it.address.is_empty() && it.listed.is_empty();
         let mut all = Vec::new();
-        for found in self.find_conflicts(false).into_iter().filter(|it| !is_sibling(it)) {
-            let index = match (&found.address[..], self.fields.array.store()) {
-                ([Link::Item(id)], Some(list)) if self.is_array() => Some(list.former_index(id)),
-                _ => None,
-            };
-            all.extend(found.values.into_iter().skip(1).map(|value| match (index, self.to_value()) {
-                (Some(index), Value::Array(mut elements)) if found.kind == ConflictKind::RemovedElement => {
-                    elements.insert(index, value);
-                    elements.into()
+        for found in self.find_conflicts(false) {
+            let values = found.values.into_iter().skip(1);
+            match (found.kind, &found.address[..], self.to_value()) {
+                (ConflictKind::Text | ConflictKind::Record, [], _) => all.extend(values),
+                (ConflictKind::RemovedElement, [Link::Item(id)], Value::Array(elements)) => {
+                    let (before, after) = elements.split_at(self.fields.array.or_empty().former_index(id));
+                    all.extend(values.map(|value| Value::from([before, &[value], after].concat())));
                 }
-                _ => value,
-            }));
+                _ => {}
+            }
         }
         all
     }
 
-    pub(super) fn to_listed(&self) -> Vec<u8> {
-        listed(self.to_value(), self.paths_of_texts())
+    pub(super) fn to_listed(&self, edits: &CausalContext<A>) -> Vec<u8> {
+        listed(self.value_with(edits), self.paths_of_texts())
+    }
+
+    /// Returns the value in which these edits win against their siblings.
+    fn value_with(&self, edits: &CausalContext<A>) -> Value {
+        if self.fields.atoms.iter().any(|(dot, _)| edits.contains(dot)) && self.has_rivals() {
+            self.restricted_to(edits).to_value()
+        } else if self.is_object() {
+            self.members().map(|(key, member)| (key.clone(), member.value_with(edits))).collect()
+        } else if self.is_array() {
+            self.elements().map(|element| element.value_with(edits)).collect()
+        } else {
+            self.to_value()
+        }
     }
 
     /// Returns those of the dots that are edits of values inside: no defaults, and no bookkeeping.
@@ -342,7 +352,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         }
     }
 
-    /// Resolves a conflict that is no sibling in favour of what shows.
+    /// Resolves a conflict in favour of what shows.
     pub(super) fn drop_conflict(&mut self, found: &Found<'_, A>) -> Result<(), Error<A>> {
         self.at_address(&found.address, &mut |place| {
             let kind = if found.kind == ConflictKind::Move { Kind::Overruled } else { Kind::Listed };
@@ -352,7 +362,11 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 place.put_note(&Note { kind: Kind::Resolved, bytes: Vec::new(), ..note })?;
                 place.remove_note(dot);
             }
-            if found.kind == ConflictKind::RemovedElement { place.clear() } else { Ok(()) }
+            match found.kind {
+                ConflictKind::RemovedElement => place.clear(),
+                ConflictKind::Siblings => place.write(&found.values[0]),
+                _ => Ok(()),
+            }
         })
     }
 
@@ -423,7 +437,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
         };
         let is_moot = if version.edits.is_empty() { !place.shows() } else { edits.is_empty() };
         let shows_as_it_was = || {
-            self.base.and_then(|root| root.path_of(&version.address)).is_some() && place.to_listed() == version.value
+            self.base.and_then(|root| root.path_of(&version.address)).is_some()
+                && place.to_listed(&CausalContext::new()) == version.value
         };
         if is_moot || shows_as_it_was() || place.notes(&[Kind::Listed, Kind::Resolved]).iter().any(is_known) {
             return Ok(false);

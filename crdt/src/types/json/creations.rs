@@ -151,15 +151,14 @@ fn holds_only<A: Actor>(element: &Json<A>, creation: &Creation<A>) -> bool {
 
 fn owned_elements<A: Actor>(list: &List<Json<A>>, creation: &Creation<A>) -> Owned<Value> {
     let owned = list.all_elements().enumerate().filter_map(|(index, (dot, element))| {
-        let original = || {
-            let mut original = Json::default();
-            original.join(&CausalContext::new(), &element.part(&creation.dots()), &creation.dots());
-            original.to_value()
-        };
         Some((
             creation.offset_of(dot)?,
             index,
-            if holds_only(element, creation) { element.to_value() } else { original() },
+            if holds_only(element, creation) {
+                element.to_value()
+            } else {
+                element.restricted_to(&creation.dots()).to_value()
+            },
         ))
     });
     owned.collect()

@@ -80,32 +80,6 @@ impl<'j, A: Actor> Moves<'j, A> {
             let latest = all[first..].iter_mut().max_by_key(|it| it.rank());
             latest.into_iter().for_each(|it| it.has_vacated = is_removed && it.note.at >= arrived_at);
         });
-        if std::env::var("TRACE").is_ok_and(|it| it == "2") {
-            let f = |a: &[Link<A>]| {
-                a.iter()
-                    .map(|l| match l {
-                        Link::Key(k) => k.clone(),
-                        Link::Item(d) => (d.counter % 1000).to_string(),
-                    })
-                    .collect::<Vec<_>>()
-                    .join("/")
-            };
-            println!(
-                "TEMPORARY   {:?}",
-                all.iter()
-                    .map(|it| format!(
-                        "{}:{:x} {}->{:?} n{} c{} {}",
-                        it.note.id.counter % 1000,
-                        it.note.key % 65536,
-                        f(&it.source),
-                        arrivals.get(&it.note.id).map(|(a, _): &(Address<A>, Note<A>)| f(a)),
-                        it.note.dots.len(),
-                        it.carried.len(),
-                        it.has_vacated
-                    ))
-                    .collect::<Vec<_>>()
-            );
-        }
         Self { state, seen, derivation, all, arrivals }
     }
 
@@ -341,6 +315,10 @@ impl<'j, A: Actor> Moves<'j, A> {
     ) -> Result<(), Error<A>> {
         let Some(target) = self.destination(it) else { return Ok(()) };
         let (copies, value) = (self.carry_to(root, (it, note), cargo, target)?, self.trace(it, &it.note.dots));
+        // A value that was removed stays so wherever it goes.
+        for (_, spared) in self.state.place_at(&it.source).into_iter().flat_map(|place| place.notes(&[Kind::Spared])) {
+            findings.removed.union(&self.renaming(it).dots(&spared.dots.intersection(&it.carried)));
+        }
         let next = self.around(target).filter(|next| overlaps(&next.carried, &value));
         findings.unseen.extend(next.map(|next| (next.note.id.clone(), copies.clone())));
         Ok(())
@@ -354,27 +332,6 @@ impl<'j, A: Actor> Moves<'j, A> {
         cargo: &Dots<A>,
         target: &[Link<A>],
     ) -> Result<Dots<A>, Error<A>> {
-        if std::env::var("TRACE").is_ok() {
-            let f = |a: &[Link<A>]| {
-                a.iter()
-                    .map(|l| match l {
-                        Link::Key(k) => k.clone(),
-                        Link::Item(d) => (d.counter % 1000).to_string(),
-                    })
-                    .collect::<Vec<_>>()
-                    .join("/")
-            };
-            println!(
-                "TEMPORARY {:?} id {} key {:x} {} -> {} cargo {} vac {}",
-                note.kind,
-                note.id.counter % 1000,
-                note.key % 65536,
-                f(&it.source),
-                f(target),
-                cargo.len(),
-                it.has_vacated
-            );
-        }
         let nothing = Json::default();
         let (source, renaming) = (self.state.place_at(&it.source).unwrap_or(&nothing), self.renaming(it));
         let layout = Layout::of(source);
@@ -405,15 +362,16 @@ impl<'j, A: Actor> Moves<'j, A> {
         let (mut kept, mut done) = (Vec::new(), Dots::new());
         self.state.each_place(&mut |_, place, _| {
             kept.extend(place.notes(&[Kind::Kept]).into_iter().map(|(_, note)| note));
-            place.notes(&[Kind::Resolved]).iter().for_each(|(_, note)| done.union(&note.other));
+            place.notes(&[Kind::Spared]).iter().for_each(|(_, note)| done.union(&note.dots));
         });
-        let mut news = removed.clone();
+        let (mut news, mut reached) = (removed.clone(), removed.clone());
         while !news.is_empty() {
             let mut copies = Dots::new();
             for it in self.all.iter().filter(|it| overlaps(&it.carried, &news)) {
                 copies.union(&self.renaming(it).dots(&it.carried.intersection(&news)));
             }
-            for note in kept.iter().filter(|note| overlaps(&note.dots, &news)) {
+            reached.union(&copies);
+            for note in kept.iter().filter(|note| overlaps(&note.dots, &news) && !overlaps(&note.other, &reached)) {
                 let pairs = Renaming::new(&note.pairs, None).pairs(&note.dots.intersection(&news));
                 let width = note.len.clamp(1, 3) - 1;
                 copies.union(&collect(|visit| {
@@ -428,7 +386,7 @@ impl<'j, A: Actor> Moves<'j, A> {
             let Some(place) = self.state.place_at(address).filter(|it| !it.fields.atoms.is_empty()) else { continue };
             if live.covers(&place.atom_dots()) {
                 let spared = live.intersection(&place.dots());
-                whole.push((address, Note { kind: Kind::Resolved, other: spared.clone(), ..arrival.clone() }));
+                whole.push((address, Note { kind: Kind::Spared, dots: spared.clone(), ..arrival.clone() }));
                 live = live.minus(&spared);
                 if matches!(address.last(), Some(Link::Key(_))) {
                     live.union(&place.atom_dots());

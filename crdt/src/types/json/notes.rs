@@ -40,20 +40,22 @@ pub(super) enum Kind {
     Overruled,
     /// The conflict with this `key` and these `dots` is resolved.
     Resolved,
+    /// The value that the move `id` has brought was removed at its source. Its `dots` stay, as a conflict.
+    Spared,
 }
 
-use Kind::{Arrived, Followed, Guessed, Kept, Listed, Moved, Overruled, Replaced, Resolved};
+use Kind::{Arrived, Followed, Guessed, Kept, Listed, Moved, Overruled, Replaced, Resolved, Spared};
 
 impl Kind {
     pub(super) fn of<A>(marks: &[Seen<A>]) -> Option<Self> {
         let number = marks.first().filter(|first| first.mark.upto == 0)?.mark.total.whole();
-        let all = [Moved, Followed, Arrived, Kept, Replaced, Guessed, Listed, Overruled, Resolved];
+        let all = [Moved, Followed, Arrived, Kept, Replaced, Guessed, Listed, Overruled, Resolved, Spared];
         all.into_iter().find(|kind| *kind as i64 == number)
     }
 
     /// Returns whether the note belongs to its place, and not to the value there.
     pub(super) fn stays(self) -> bool {
-        matches!(self, Moved | Followed | Arrived)
+        matches!(self, Moved | Followed | Arrived | Spared)
     }
 }
 

@@ -76,7 +76,8 @@ impl<'o, A: Actor> Observer<'o, A> {
 
     /// Notes the value at the current place as this replica has it.
     pub(super) fn list(&mut self, value: &Json<A>, cause: u64, edits: CausalContext<A>) {
-        self.findings.versions.push(Version { address: self.address.clone(), cause, edits, value: value.to_listed() });
+        let value = value.to_listed(&edits);
+        self.findings.versions.push(Version { address: self.address.clone(), cause, edits, value });
         self.findings.is_due = true;
     }
 
@@ -123,12 +124,14 @@ impl<'o, A: Actor> Observer<'o, A> {
         self.replaced_words(ours, news.iter().filter(|note| note.kind == Kind::Replaced && !is_away).collect());
     }
 
-    /// Returns whether a member that moves also holds another record, which was put there concurrently.
+    /// Returns whether the source of a move holds what was put there later, or another record that was put there concurrently.
     fn holds_other_value(&self, ours: &Json<A>, moved: &Note<A>) -> bool {
         let stays = |place: &Json<A>| !place.atom_dots().minus(&moved.dots).minus(self.merge.gone()).is_empty();
         let has_other_id = ID_NAMES.iter().filter_map(|name| ours.key(name)).any(stays);
         let arrivals = ours.note_kinds().filter(|(_, kind)| *kind == Kind::Arrived).count();
-        matches!(self.address.last(), Some(Link::Key(_))) && stays(ours) && (has_other_id || arrivals > 1)
+        // A node may load changes before their causes.
+        let is_back = ours.notes(&[Kind::Arrived]).iter().any(|(_, arrival)| arrival.at > moved.at);
+        is_back || (matches!(self.address.last(), Some(Link::Key(_))) && stays(ours) && (has_other_id || arrivals > 1))
     }
 
     fn note_removed(&mut self, dots: &CausalContext<A>) {
@@ -145,11 +148,12 @@ impl<'o, A: Actor> Observer<'o, A> {
             }
             if note.kind == Kind::Guessed {
                 // An edit that has seen the guess has a later time.
-                if self.merge.is_named
-                    && theirs.note_kinds().next().is_none()
-                    && (Hlc(1)..note.at).contains(&theirs.latest())
-                {
-                    self.list(theirs, note.key, theirs.edits_among(&theirs.dots().minus(self.merge.own)));
+                let is_earlier = self.merge.is_named && (Hlc(1)..note.at).contains(&theirs.latest());
+                if is_earlier && theirs.note_kinds().next().is_none() {
+                    let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
+                    if !edits.is_empty() {
+                        self.list(theirs, note.key, edits);
+                    }
                 }
             } else if !note.dots.intersection(self.merge.theirs).is_empty()
                 && (note.kind != Kind::Kept || note.other.intersection(self.merge.gone()).is_empty())
@@ -165,7 +169,7 @@ impl<'o, A: Actor> Observer<'o, A> {
         let is_removed = |dot| self.merge.theirs.contains(dot) && self.merge.gone().contains(dot);
         if element.shows() && list.presence_of(id).all(is_removed) {
             let edits = element.edits_among(&element.dots().minus(self.merge.gone()));
-            if !edits.is_empty() {
+            if !edits.is_empty() && !element.dots().intersection(self.merge.gone()).is_empty() {
                 self.list(element, 0, edits);
             }
         }

@@ -59,6 +59,13 @@ impl<A: Actor> Json<A> {
         Self { fields, views: None }
     }
 
+    /// Returns the value as it would be if only these dots were live.
+    pub(super) fn restricted_to(&self, dots: &CausalContext<A>) -> Self {
+        let (all, mut rest) = (crate::kernel::twins::held(self), Self::default());
+        rest.join(&all.minus(dots), &self.part(dots), dots);
+        rest
+    }
+
     fn with_views_if_state(mut self, from: &StoreReader<'_, A>) -> Self
     where
         A: ActorBytes,
@@ -138,7 +145,7 @@ impl<A: Actor> DotStore for Json<A> {
         Observer::run(self, delta, merge, findings);
     }
 
-    /// Values are listed first, so that their notes follow any move.
+    /// Values are listed first, so that their notes follow any move. Texts come next, so that no move meets half a set.
     fn repair(root: &mut Edit<'_, Self>, seen: &CausalContext<A>, findings: &mut Findings<A>) -> Result<(), Error<A>> {
         let (Some(state), Some(derivation)) = (root.base, root.session.derivation) else { return Ok(()) };
         while let Some(version) = findings.versions.pop() {
@@ -146,7 +153,7 @@ impl<A: Actor> DotStore for Json<A> {
                 return Ok(());
             }
         }
-        if Moves::of(state, seen, derivation).repair(root, findings)? { Ok(()) } else { root.repair_words().map(drop) }
+        if root.repair_words()? { Ok(()) } else { Moves::of(state, seen, derivation).repair(root, findings).map(drop) }
     }
 
     /// The reset of a number stays while its place has a value: an increment of a device that is away still needs it. The

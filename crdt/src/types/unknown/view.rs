@@ -212,7 +212,13 @@ impl<'n> Viewer<'n> {
             }
             ("list", _) => convert(any, false).map(|list: List<Any<ActorId>>| {
                 let element = |(index, any)| self.under(PathSegment::Index(index), |it| it.store(any, inner));
-                list.iter().enumerate().map(element).collect()
+                let shown: Vec<Value> = list.iter().enumerate().map(element).collect();
+                // Each sibling has one more element that was removed while it was edited.
+                let siblings = std::mem::take(&mut self.siblings);
+                let removed: Vec<Value> = list.conflicts().map(|(_, any)| self.store(any, inner)).collect();
+                self.siblings = siblings;
+                let with = |element: Value| Value::from([shown.clone(), vec![element]].concat());
+                self.first_of([shown.clone().into()].into_iter().chain(removed.into_iter().map(with)).collect())
             }),
             ("member", [_, value]) => Some(self.part(any, 1, value)),
             ("expiring", [value, _]) => Some(self.part(any, 0, value)),

@@ -320,7 +320,9 @@ impl Model {
                     true => self.token(id),
                     false => format!("{word}x"),
                 };
-                self.records.insert(word.clone(), id);
+                if self.records.insert(word.clone(), id).is_some() && word.ends_with('x') {
+                    self.rewritten.insert(word.clone());
+                }
                 (Step::Set(inside(&path, "notes"), (words.join(" ") + " ").into()), true)
             }
             13 if id > 0 => (Step::Remove(path), true),
@@ -348,8 +350,12 @@ impl Model {
             18 if record.get("theme").is_some() => (Step::Remove(vec!["theme".segment()]), true),
             19 if !is_backend => (Step::Undo, true),
             20 | 21 => {
-                let (id, _, values) = self.random.choice(&view.conflicts)?;
-                (Step::Resolve(id.clone(), self.random.usize(..values.len())), true)
+                let (id, path, values) = self.random.choice(&view.conflicts)?;
+                // A move cannot be restored into the record itself, or to a place that is gone.
+                let own: String = path.iter().map(|segment| format!("/{segment}")).collect();
+                let is_move = values[0].as_str().is_some_and(|it| it.starts_with('/'));
+                let is_possible = !is_move || values[1].as_str().is_some_and(|it| !it.starts_with(&own));
+                (Step::Resolve(id.clone(), if is_possible { self.random.usize(..values.len()) } else { 0 }), true)
             }
             _ => return None,
         })

@@ -1,6 +1,7 @@
 //! The commands of RedisJSON. A command finds the places that its path selects, and plans its edits from their values.
 
 pub(in crate::command) mod arrays;
+pub(in crate::command) mod conflicts;
 mod format;
 mod meter;
 pub(in crate::command) mod numbers;
@@ -36,7 +37,7 @@ const RESP3: &str = "RESP3";
 /// Returns the size of what a change writes, given that of a value.
 fn change_bytes(change: &Change, of_value: fn(&Value) -> usize) -> usize {
     match change {
-        Change::Set(value) => of_value(value),
+        Change::Set(value) | Change::Choose(value) => of_value(value),
         Change::Insert(_, all) => all.iter().map(of_value).sum(),
         Change::Append(text) | Change::SetText(text) => text.len(),
         _ => 0,

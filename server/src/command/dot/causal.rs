@@ -72,7 +72,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f | PATH p], or key TYPE t: replaces the siblings with one value, or keeps one of the key's types.",
+        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f | PATH p], or key RESTORE id | DISMISS id | PICK n CONFLICT id, or key TYPE t: replaces the siblings with one value, resolves a conflict of a document, or keeps one of the key's types.",
         resolve,
     ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
     on_connection(
@@ -176,7 +176,7 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
 
 fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if arguments.len() == 4 && arguments.is(2, "PATH") {
-        return json::reads::read_siblings(arguments.get(1), Some(arguments.get(3)), via.scope(), node);
+        return json::conflicts::read(arguments.get(1), Some(arguments.get(3)), via.scope(), node);
     }
     let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
@@ -186,7 +186,7 @@ fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let scope = via.scope();
     let read = Read::Cells(either_member(&cell));
     read_first(via, node, arguments.get(1), Exposure::Events, read, move |found, node| match (found.kind, cell.kind) {
-        (Some(CellKind::Document), CellKind::Value) => json::reads::read_siblings(&key, None, scope, node),
+        (Some(CellKind::Document), CellKind::Value) => json::conflicts::read(&key, None, scope, node),
         _ => siblings_reply(&found, &node.slots.token_name(scope.database, &key), &cell_for_type(cell, &found), node)
             .into(),
     })
@@ -352,7 +352,9 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let how = arguments.keyword(2);
     match (how.as_str(), arguments.len()) {
         ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
-        ("TYPE", _) => return Err(Reply::syntax_error().into()),
+        ("RESTORE" | "DISMISS", 4) => return json::conflicts::resolve_by_id(arguments, keys, node),
+        ("PICK", 6) if arguments.is(4, "CONFLICT") => return json::conflicts::resolve_by_id(arguments, keys, node),
+        ("TYPE" | "RESTORE" | "DISMISS", _) => return Err(Reply::syntax_error().into()),
         _ => {}
     }
     let operands = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
@@ -361,7 +363,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
             return Err(Reply::error("ERR a document is resolved by path: add PATH p, as DOT.GET lists them").into());
         }
         0 => CellId::value(),
-        2 if arguments.is(3 + operands, "PATH") => return json::writes::resolve(arguments, keys, node),
+        2 if arguments.is(3 + operands, "PATH") => return json::conflicts::resolve_at_path(arguments, keys, node),
         2 if arguments.is(3 + operands, "FIELD") => CellId::field(arguments.get(4 + operands)),
         _ => return Err(Reply::syntax_error().into()),
     };

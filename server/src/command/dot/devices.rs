@@ -122,13 +122,17 @@ fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
             // A device uploads a document that the cluster has never heard of.
             let lives = &document.lives | request.lives();
             let answer = document.hub.pull(&request, &lives, node.config.max_document_bytes.get());
-            let claim = if document.is_unclaimed() { request.unclaimed() } else { Vec::new() };
+            // A read cannot write, so the device's node follows it with a push.
+            let claim =
+                if document.is_unclaimed() || document.hub.needs_repair() { request.unclaimed() } else { Vec::new() };
             answer.map_or_else(|problem| problem.to_answer(), |answer| [answer, claim].concat())
         }
         None if request.claims() => {
             document.claim(keys)?;
             // No reader can see a claim, and every device of a collection would download the document again.
-            keys.leave_out_of_feeds(arguments.get(1));
+            if !document.repair(keys)? {
+                keys.leave_out_of_feeds(arguments.get(1));
+            }
             Vec::new()
         }
         None if request.deletes() && document.lives.is_disjoint(request.lives()) => Request::deleted(),

@@ -471,18 +471,32 @@ async function contents(key, known) {
   return [...about, told, ...siblings, ...edit].filter(Boolean);
 }
 
-/** A document's value, and the places that have siblings, each with a button that keeps it. */
+/** For each kind of conflict: its cause, and the labels of its first and its other values. */
+const CONFLICTS = {
+  "siblings": ["has siblings from concurrent writes", "keep this one", "keep this one"],
+  "removed-member": ["was removed while it was edited", "keep this one", "remove it"],
+  "removed-element": ["has an element that was removed while it was edited", "dismiss", "restore"],
+  "text": ["has edits that overlap", "keep this one", "restore this one"],
+  "record": ["was edited while another record took its place", "keep this one", "restore this one"],
+  "move": ["had another destination too", "leave it here", "move it here"],
+};
+
+/** A document's value and its conflicts. Each of their values has a button that chooses it. */
 async function jsonDocument(key) {
-  const { siblings, fields } = await command("DOT.GET", key);
-  const places = [...new Set(siblings.map((sibling) => sibling.path))].slice(0, ROWS_SHOWN);
-  const choice = (path) => [element("p", { class: "warn" }, `${path} has siblings from concurrent writes.`),
-    ...siblings.filter((sibling) => sibling.path === path).slice(0, SIBLINGS_SHOWN).map(({ value }) =>
-      element("div", { class: "sibling" }, element("pre", {}, shown(value)), fields ? "" : element("button", {
-        type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "VALUE", value, "PATH", path)),
-      }, "keep this one")))];
+  const { siblings, fields, conflicts } = await command("DOT.GET", key);
+  const atPath = (path) => ({ kind: "siblings", path, values: siblings.filter((it) => it.path === path).map((it) => it.value) });
+  const all = !fields && conflicts || [...new Set(siblings.map((sibling) => sibling.path))].map(atPath);
+  const choice = ({ id, kind, path, values }) => {
+    const [cause, ...labels] = CONFLICTS[kind] ?? CONFLICTS.siblings;
+    const pick = (at) => id ? ["PICK", at + 1, "CONFLICT", id] : ["VALUE", values[at], "PATH", path];
+    const button = (at) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, ...pick(at).map(String))) }, labels[Math.min(at, 1)]);
+    const text = (value, at) => kind === "removed-element" && at === 0 ? "(removed)" : shown(value);
+    return [element("p", { class: "warn" }, `${path} ${cause}.`),
+      ...values.slice(0, SIBLINGS_SHOWN).map((value, at) => element("div", { class: "sibling" }, element("pre", {}, text(value, at)), fields ? "" : button(at)))];
+  };
   const text = await command("JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ");
   const typed = fields ? [element("p", { class: "quiet" }, "This document holds a type of an app. Only its devices can edit it.")] : [];
-  return [...typed, ...places.flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
+  return [...typed, ...all.slice(0, ROWS_SHOWN).flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
 }
 
 /** Hashes, sets, sorted sets, lists and streams (the latest first) as tables. */

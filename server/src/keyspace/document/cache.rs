@@ -181,7 +181,9 @@ impl OpenDocument<'_> {
         };
         let part = if self.adopt(request.lives()) { Part::Snapshot } else { part };
         let had_devices = std::mem::replace(&mut self.document.has_devices, true);
-        let stored = self.write(true, keys, |_, _, _| Ok(part))?;
+        let stored = self.write(true, keys, |it, author, keys| {
+            Ok(part.and(it.hub.repair(author, keys.now_ms()).map_err(failure)?))
+        })?;
         self.document.has_devices = had_devices;
         match stored {
             Ok(()) => self.claim(keys).map(|()| Ok(answer)),
@@ -192,6 +194,16 @@ impl OpenDocument<'_> {
     /// Returns whether [`Self::claim`] would write.
     pub(crate) fn is_unclaimed(&self) -> bool {
         self.has_marks && self.exists() && !self.has_devices
+    }
+
+    /// Stores the repair that the edits of different nodes need together, and returns whether there was one.
+    pub(crate) fn repair(&mut self, keys: &mut Keys<'_, '_>) -> Result<bool, Failure> {
+        if !self.exists() || !self.hub.needs_repair() {
+            return Ok(false);
+        }
+        self.write(false, keys, |it, author, keys| it.hub.repair(author, keys.now_ms()).map_err(failure))?
+            .map_err(failure)?;
+        Ok(true)
     }
 
     /// Records that a device syncs the document.

@@ -82,7 +82,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "JSON.SIBLINGS",
         -2,
         "key [path]: returns the concurrent values at a path, the winner first; without one, of every place that has several.",
-        siblings,
+        super::conflicts::siblings,
     ),
 ];
 
@@ -238,7 +238,7 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
 }
 
 /// Builds the read that executes a command on a key's coordinator.
-fn read_request(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request {
+pub(super) fn read_request(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request {
     let call = Call::Command(words.iter().map(|word| ByteString::from(*word)).collect()).encode();
     request_with(scope, node, words[1], Operation::Read(Read::Call(call)))
 }
@@ -306,45 +306,4 @@ fn objkeys(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     inspect((arguments.get(1), &Path::optional(arguments, 0)?, "object"), keys, node, |json| {
         json.is_object().then(|| names(json))
     })
-}
-
-/// Executes `JSON.SIBLINGS` for `DOT.GET`.
-pub(in crate::command) fn read_siblings(key: &[u8], path: Option<&[u8]>, scope: Scope, node: &Node) -> Step {
-    let words: Vec<&[u8]> = [b"JSON.SIBLINGS", key].into_iter().chain(path).collect();
-    read_then(read_request(&words, scope, node), node, |found, _| decode_reply(&found.said.0).into())
-}
-
-/// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings. A typed one
-/// also has its fields.
-fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let path = Path::optional(arguments, 0)?;
-    let document = open(arguments.get(1), keys, node)?;
-    let root = document.json();
-    let is_typed = document.hub.has_typed();
-    let typed_conflicts: BTreeSet<_> =
-        cold::collect(if is_typed { document.hub.paths_with_conflicts() } else { Vec::new() });
-    let is_shown =
-        |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
-    let places = match arguments.len() {
-        2 => document.hub.paths_with_conflicts(),
-        _ => path.find(root, node)?.into_iter().filter(is_shown).map(|(place, _)| place).collect(),
-    };
-    let describe = |place: &[_], value: Value| {
-        Reply::map([
-            (Reply::bulk("value"), Reply::bulk(value.to_string())),
-            (Reply::bulk("path"), Reply::bulk(text_of(place))),
-        ])
-    };
-    let meter = path.meter(node);
-    let mut values = Vec::new();
-    for place in &places {
-        for value in document.hub.conflicts(place) {
-            let sibling = describe(place, value);
-            meter.charge(sibling.size_bytes())?;
-            values.push(sibling);
-        }
-    }
-    let fields = document.hub.fields().map(|it| (Reply::bulk("fields"), Reply::bulk(it.to_string())));
-    let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values))];
-    Ok(Reply::Map(reply.into_iter().chain(fields).collect()))
 }

@@ -1,0 +1,145 @@
+//! Lists the conflicts of a document for `DOT.GET`, and resolves them for `DOT.RESOLVE`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crdt::{Conflict, Json};
+use replica::Keys;
+use serde_json::Value;
+
+use crate::cold;
+use crate::command::data::json::path::{Path, text_of};
+use crate::command::data::json::reads::read_request;
+use crate::command::data::json::{Change, Plan, existing, open};
+use crate::command::limits::parse_json;
+use crate::command::requests::read_then;
+use crate::keyspace::document::OpenDocument;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::call::decode_reply;
+use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
+use crate::request::session::Scope;
+use crate::resp::Reply;
+
+/// Executes `JSON.SIBLINGS` for `DOT.GET`.
+pub(in crate::command) fn read(key: &[u8], path: Option<&[u8]>, scope: Scope, node: &Node) -> Step {
+    let words: Vec<&[u8]> = [b"JSON.SIBLINGS", key].into_iter().chain(path).collect();
+    read_then(read_request(&words, scope, node), node, |found, _| decode_reply(&found.said.0).into())
+}
+
+/// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings. A typed one
+/// also has its fields, and one with conflicts has those.
+pub(super) fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let path = Path::optional(arguments, 0)?;
+    let document = open(arguments.get(1), keys, node)?;
+    let root = document.json();
+    let is_typed = document.hub.has_typed();
+    let typed_conflicts: BTreeSet<_> =
+        cold::collect(if is_typed { document.hub.paths_with_conflicts() } else { Vec::new() });
+    let is_shown =
+        |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
+    let places = match arguments.len() {
+        2 => document.hub.paths_with_conflicts(),
+        _ => path.find(root, node)?.into_iter().filter(is_shown).map(|(place, _)| place).collect(),
+    };
+    let describe = |place: &[_], value: Value| {
+        Reply::map([
+            (Reply::bulk("value"), Reply::bulk(value.to_string())),
+            (Reply::bulk("path"), Reply::bulk(text_of(place))),
+        ])
+    };
+    let meter = path.meter(node);
+    let mut values = Vec::new();
+    for place in &places {
+        for value in document.hub.conflicts(place) {
+            let sibling = describe(place, value);
+            meter.charge(sibling.size_bytes())?;
+            values.push(sibling);
+        }
+    }
+    let fields = document.hub.fields().map(|it| (Reply::bulk("fields"), Reply::bulk(it.to_string())));
+    let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values))];
+    let places: BTreeSet<_> = cold::collect(places);
+    let conflicts =
+        document.hub.all_conflicts().into_iter().filter(|it| places.contains(&it.path)).map(describe_conflict);
+    let conflicts = conflicts.map(|it| meter.charge(it.size_bytes()).map(|()| it)).collect::<Result<Vec<_>, _>>()?;
+    let conflicts = (!conflicts.is_empty()).then(|| (Reply::bulk("conflicts"), Reply::Array(conflicts)));
+    Ok(Reply::Map(reply.into_iter().chain(fields).chain(conflicts).collect()))
+}
+
+/// Executes `DOT.RESOLVE key how [argument] PATH path`, which replaces the siblings at each selected place.
+pub(in crate::command) fn resolve_at_path(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
+    let how = arguments.keyword(2);
+    let path = Path::parse(arguments.get(arguments.len() - 1))?;
+    let mut document = resolvable(arguments.get(1), keys, node)?;
+    let mut plan = Plan::new(node);
+    let found = path.find(document.json(), node)?;
+    if found.is_empty() {
+        return Err(path.missing().into());
+    }
+    let order = |one: &Value, other: &Value| match one.as_f64().zip(other.as_f64()) {
+        Some((one, other)) => one.total_cmp(&other),
+        None => one.to_string().cmp(&other.to_string()),
+    };
+    for (place, json) in found.iter().filter(|(_, json)| json.has_conflict() || (path.is_singular() && how == "VALUE"))
+    {
+        let mut siblings = json.conflicts().into_iter();
+        let count = siblings.len();
+        let chosen = match how.as_str() {
+            "LWW" => siblings.next(),
+            "MIN" => siblings.min_by(order),
+            "MAX" => siblings.max_by(order),
+            "PICK" => siblings.nth(picked(arguments, count)?),
+            "VALUE" => Some(parse_json(arguments.get(3), node)?),
+            _ => return Err(Reply::syntax_error().into()),
+        };
+        let chosen = chosen.unwrap_or_default();
+        let is_removal = json.is_remnant() && chosen.is_null() && how != "VALUE";
+        plan.add(place, if is_removal { Change::Remove } else { Change::Choose(chosen) })?;
+    }
+    plan.execute(&mut document, keys).map(|()| resolved())
+}
+
+/// Executes `DOT.RESOLVE key RESTORE id`, `DISMISS id` and `PICK n CONFLICT id`.
+pub(in crate::command) fn resolve_by_id(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
+    let (mut document, id) = (resolvable(arguments.get(1), keys, node)?, arguments.text(arguments.len() - 1));
+    let gone = "ERR no such conflict: it was resolved, or its values have changed; DOT.GET lists the current ones";
+    let conflict = document.hub.all_conflicts().into_iter().find(|it| it.id == id).ok_or_else(|| Reply::error(gone))?;
+    let count = conflict.values.len();
+    let choice = match arguments.keyword(2).as_str() {
+        "DISMISS" => 0,
+        "RESTORE" => 1,
+        _ => picked(arguments, count)?,
+    };
+    let mut plan = Plan::new(node);
+    plan.add(&[], Change::Resolve(conflict.id, choice))?;
+    plan.execute(&mut document, keys).map(|()| resolved())
+}
+
+fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<OpenDocument<'a>, Refused> {
+    let why = "WRONGTYPE the document holds a type of an app, and only its devices can resolve it";
+    Some(existing(key, keys, node)?).filter(|it| !it.hub.has_typed()).ok_or_else(|| Reply::error(why).into())
+}
+
+/// Returns the index that `PICK n` chooses among so many values.
+fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Reply> {
+    let number = usize::try_from(arguments.integer(3)?).ok().filter(|number| (1..=count).contains(number));
+    let why = || Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"));
+    number.map(|number| number - 1).ok_or_else(why)
+}
+
+/// The reply of `DOT.RESOLVE`: no context, and one value left.
+fn resolved() -> Reply {
+    Reply::Array(vec![Reply::Null, Reply::Integer(1)])
+}
+
+fn describe_conflict(conflict: Conflict) -> Reply {
+    let values = conflict.values.iter().map(|value| Reply::bulk(value.to_string())).collect();
+    Reply::map([
+        (Reply::bulk("id"), Reply::bulk(conflict.id)),
+        (Reply::bulk("kind"), Reply::bulk(conflict.kind.name())),
+        (Reply::bulk("path"), Reply::bulk(text_of(&conflict.path))),
+        (Reply::bulk("values"), Reply::Array(values)),
+    ])
+}
