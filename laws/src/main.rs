@@ -91,7 +91,7 @@ macro_rules! specs {
     };
 }
 
-specs!(Counter GrowOnlyCounter LwwRegister MultiValueRegister GrowOnlySet AddWinsSet RemoveWinsSet LwwMap AddWinsMap MultiValueMap MapOfSets List ListWithoutInterleaving Document);
+specs!(Counter GrowOnlyCounter LwwRegister MultiValueRegister GrowOnlySet AddWinsSet RemoveWinsSet LwwMap AddWinsMap MultiValueMap MapOfSets List ListWithoutInterleaving Document Tree);
 
 /// A search, or with `saved` a replay.
 struct Job<'j> {

@@ -8,6 +8,7 @@ mod list;
 mod map;
 mod register;
 mod set;
+mod tree;
 
 use std::fmt::Debug;
 
@@ -21,6 +22,7 @@ pub use list::{List, ListCommand, ListWithoutInterleaving};
 pub use map::{AddWinsMap, LwwMap, MapCommand, MapOfSets, MapOfSetsCommand, MultiValueMap};
 pub use register::{LwwRegister, MultiValueRegister, RegisterCommand};
 pub use set::{AddWinsSet, GrowOnlySet, RemoveWinsSet, SetCommand};
+pub use tree::{Tree, TreeCommand, TreeNode};
 
 use crate::history::History;
 
