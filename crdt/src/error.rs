@@ -30,7 +30,8 @@ pub enum Error<A> {
     FarFuture(FarFuture),
     /// A number would overflow.
     Overflow,
-    /// An edit nests boxes deeper than [`MAX_DEPTH`](crate::MAX_DEPTH).
+    /// An edit nests boxes deeper than [`MAX_DEPTH`](crate::MAX_DEPTH), or moves a node of a [`Tree`](crate::Tree)
+    /// into its own subtree.
     TooDeep,
     /// An index is out of range for a sequence, or inside a character.
     OutOfRange {
@@ -51,6 +52,7 @@ pub enum Error<A> {
     /// A token's client, or the sender of a digest, has seen writes that this replica lacks. Merge those first.
     Behind,
     /// The object has changed since the token was issued, and the edit cannot apply to what the client saw. Read again.
+    /// Also, an edit of a [`Tree`](crate::Tree) names a node or a conflict that is not there.
     Stale,
 }
 

@@ -47,6 +47,7 @@
 //! | [`AwMap`] | likewise, but a key exists only while its value has contents |
 //! | `Json` (feature `json`) | objects and arrays merge; of other writes the latest wins, and all are kept |
 //! | [`List`] | elements are any type; the latest move wins; a removal wins over moves and edits |
+//! | [`Tree`] | nodes are any type; the latest move wins unless it closes a cycle; edits that lose are listed |
 //! | [`Log`] | ordered by clock, then actor; a cursor misses no entry |
 //! | [`Seq`], [`Text`] | an element stays between its neighbours; concurrent runs do not interleave |
 //! | [`Expiring`] | latest expiry time wins; no expiry wins over all |
@@ -185,6 +186,12 @@ pub use types::register::{Held, LwwRegister, MaxRegister, MinRegister, MvRegiste
 #[doc(hidden)]
 pub use types::set::{AwSet, LwwSet, RwSet};
 #[doc(hidden)]
+pub use types::tree::Tree;
+#[doc(hidden)]
+pub use types::tree::conflicts::{TreeConflict, TreeConflictKind};
+#[doc(hidden)]
+pub use types::tree::id::NodeId;
+#[doc(hidden)]
 pub use types::unknown::Unknown;
 #[doc(hidden)]
 pub use types::zset::ZSet;
@@ -212,6 +219,9 @@ pub mod data {
         map::{AwMap, keyed::Map},
         register::{LwwRegister, MaxRegister, MinRegister, MvRegister},
         set::{AwSet, LwwSet, RwSet},
+        tree::Tree,
+        tree::conflicts::{TreeConflict, TreeConflictKind},
+        tree::id::NodeId,
         unknown::Unknown,
         zset::ZSet,
     };

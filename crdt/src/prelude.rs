@@ -14,8 +14,8 @@ pub use crate::Json;
 pub use crate::Serde;
 #[doc(no_inline)]
 pub use crate::{
-    ActorId, AwMap, Bias, Boxed, ChangeEvent, ChangeKind, Counter, Durable, DwFlag, Edit, EwFlag, List, Map, Num,
-    PathSegment, SyncSession, Text, Unit, Unknown, sync,
+    ActorId, AwMap, Bias, Boxed, ChangeEvent, ChangeKind, Counter, Durable, DwFlag, Edit, EwFlag, List, Map, NodeId,
+    Num, PathSegment, SyncSession, Text, Tree, Unit, Unknown, sync,
 };
 
 macro_rules! with_actor {

@@ -1,4 +1,4 @@
-//! The data types: counters, registers, flags, sets, maps, logs and documents.
+//! The data types: counters, registers, flags, sets, maps, logs, trees and documents.
 
 pub(crate) mod boxed;
 mod bytes;
@@ -16,5 +16,6 @@ pub(crate) mod log;
 pub(crate) mod map;
 pub(crate) mod register;
 pub(crate) mod set;
+pub(crate) mod tree;
 pub(crate) mod unknown;
 pub(crate) mod zset;

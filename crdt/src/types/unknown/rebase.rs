@@ -5,8 +5,12 @@ use causal::{ActorId, CausalContext, Dot, Reader};
 use crate::bytes::item::key_bytes;
 use crate::kernel::rebase::Rebase;
 use crate::types::list::{ItemId, Slot};
+use crate::types::tree::node::Removal;
 use crate::types::unknown::{Any, Unknown};
-use crate::{Boxed, Counter, DotMap, DotStore, ItemBytes as _, KeyBytes as _, Seq};
+use crate::{
+    Boxed, Counter, DotMap, DotStore, Held, ItemBytes as _, KeyBytes as _, PayloadBytes as _, Seq, StoreReader,
+    StoreWriter,
+};
 
 type Dots = CausalContext<ActorId>;
 type Entries<K> = Boxed<DotMap<K, Any<ActorId>>>;
@@ -59,6 +63,19 @@ fn renamed_element(element: &[u8], rebase: &Rebase<ActorId>) -> Vec<u8> {
     renamed.unwrap_or_else(|| element.to_vec())
 }
 
+/// Renames the dots that a removal in a tree has seen. Under their old names, its author's own writes would be conflicts.
+fn renamed_payload(record: &[u8], rebase: &Rebase<ActorId>) -> Vec<u8> {
+    let encode = |removal: &Removal<ActorId>| StoreWriter::<ActorId>::record(|to| removal.write(to));
+    let removal = StoreReader::<ActorId>::record(record).and_then(|mut from| Removal::read(&mut from));
+    let Some(removal) = removal.ok().filter(|it| encode(it) == record) else { return record.to_vec() };
+    let mut seen = removal.seen.intersection(&rebase.shared);
+    // No more dots than these get new names, so a faulty payload cannot make the loop long.
+    let count = rebase.context().runs().map(|(_, run)| run.last as usize).sum();
+    let unshared = removal.seen.minus(&rebase.shared);
+    seen.union(&unshared.dots().take(count).filter_map(|dot| rebase.new_name(&dot)).collect());
+    encode(&Removal { seen, ..removal })
+}
+
 impl Unknown {
     /// Returns whether all that a delta inserts into sequences [has its anchors](Seq::has_anchors_of).
     pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &Dots) -> bool {
@@ -104,8 +121,9 @@ impl Any<ActorId> {
             let moved_to = |element: &Vec<u8>| slots.get(&slot_in(element)?.item).cloned();
             ours.rebased(theirs, rebase, moved_to, |element| renamed_element(element, rebase))
         };
+        let values = rebase.place(&self.values);
         Self {
-            values: rebase.place(&self.values),
+            values: values.iter().map(|(dot, it)| (*dot, Held(renamed_payload(&it.0, rebase)))).collect(),
             number: self.counter().rebased_whole(&theirs.counter(), rebase).live,
             map: rebased_entries(both.map(|it| &it.map), rebase, |key| renamed_key(key, rebase)),
             inner: Boxed::rebased(both.map(|it| &it.inner), |ours, theirs| ours.rebased(theirs, rebase)),

@@ -12,7 +12,7 @@ use crate::bytes::item::unzigzag;
 use crate::bytes::tagged::{IN_BOX, convert};
 use crate::bytes::{name_hash, put_varint};
 use crate::types::unknown::{Any, Unknown};
-use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, Num, PathSegment, Text};
+use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, NodeId, Num, PathSegment, Text, Tree};
 
 /// The longest name that is interpreted. It bounds the recursion.
 const MAX_NAME_BYTES: usize = 1_024;
@@ -60,6 +60,7 @@ fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
         ("char", _) => read::<char>(is_key, from)?.to_string().into(),
         ("text", _) => read::<String>(is_key, from)?.into(),
         ("bytes", _) => hexadecimal(&read::<Vec<u8>>(is_key, from)?),
+        ("node-id", _) => read::<NodeId>(is_key, from)?.to_string().into(),
         #[cfg(feature = "uuid")]
         ("uuid", _) => read::<uuid::Uuid>(is_key, from)?.to_string().into(),
         #[cfg(feature = "serde-values")]
@@ -220,6 +221,7 @@ impl<'n> Viewer<'n> {
                 let with = |element: Value| Value::from([shown.clone(), vec![element]].concat());
                 self.first_of([shown.clone().into()].into_iter().chain(removed.into_iter().map(with)).collect())
             }),
+            ("tree", _) => convert(any, false).map(|tree| self.tree(&tree, inner)),
             ("member", [_, value]) => Some(self.part(any, 1, value)),
             ("expiring", [value, _]) => Some(self.part(any, 0, value)),
             ("option" | "", _) => None,
@@ -237,6 +239,16 @@ impl<'n> Viewer<'n> {
     fn part(&mut self, any: &Any<ActorId>, at: u8, name: &str) -> Value {
         let nothing = Any::default();
         self.store(any.fields.iter().find(|(id, _)| *id.name == [at]).map_or(&nothing, |(_, part)| part), name)
+    }
+
+    /// Shows the nodes depth first. The list is flat, because a tree may be deeper than a JSON parser allows.
+    fn tree(&mut self, tree: &Tree<Any<ActorId>>, name: &str) -> Value {
+        let row = |(index, (id, any)): (usize, (NodeId, _))| {
+            let show = |it: &mut Self| it.under(PathSegment::Name("value".to_owned()), |it| it.store(any, name));
+            let value = self.under(PathSegment::Index(index), show);
+            json!({"id": id.to_string(), "parent": tree.parent(id).map(|it| it.to_string()), "value": value})
+        };
+        tree.iter().enumerate().map(row).collect()
     }
 
     fn json(&mut self, json: &Json) -> Value {

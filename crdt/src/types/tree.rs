@@ -1,0 +1,155 @@
+//! Trees of replicated values, with a move that neither duplicates a node nor forms a cycle.
+//!
+//! The state is a flat map of [nodes](node), each of which names its parent. The shape that readers see is derived from it
+//! by the [index], so a replica without the type can merge a tree like any other map.
+
+mod bytes;
+pub(crate) mod conflicts;
+mod cycles;
+mod draft;
+mod edit;
+pub(crate) mod id;
+mod index;
+pub(super) mod node;
+mod position;
+mod removed;
+mod resolve;
+mod store;
+mod undo;
+
+use std::fmt::{self, Debug};
+use std::sync::OnceLock;
+
+use crate::types::tree::draft::Draft;
+use crate::types::tree::id::NodeId;
+use crate::types::tree::index::Index;
+use crate::types::tree::node::Node;
+use crate::{DotMap, DotStore};
+
+/// An ordered tree whose nodes hold replicated values, and can be edited in place and moved with their subtrees.
+///
+/// A node keeps its [`NodeId`] and all concurrent edits when it moves, and is always in one place. A parent of `None` is the
+/// top level, which holds any number of nodes.
+///
+/// | Concurrent edits | Result |
+/// |---|---|
+/// | moves of one node | the latest wins |
+/// | moves that form a cycle | the latest has no effect |
+/// | a removal, and a move out of the removed subtree | the moved node stays, with its value and its subtree |
+/// | a removal, and any other edit of the removed subtree | the subtree stays removed |
+///
+/// [`Self::conflicts`] lists each edit that does not show, until an edit restores or dismisses it.
+///
+/// A node remembers two earlier parents. If its move and both of those would close a cycle, it goes to the top level.
+/// Removed nodes stay in the state until it is [compacted](crate::Durable::compact), or an edit purges them.
+///
+/// An edit of a node's value has [events](crate::ChangeEvent) under the node's id, as a name. Any other change has one event
+/// with the whole tree.
+///
+/// ```
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Tree<Text>, _>::in_memory());
+/// let work = a.edit(|tree| tree.insert(None, 0))?;
+/// let home = a.edit(|tree| tree.insert(None, 1))?;
+/// sync(&mut a, &mut b)?;
+///
+/// a.edit(|tree| tree.move_to(home, Some(work), 0))?;
+/// b.edit(|tree| tree.at(home)?.push("Home"))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(b.children(Some(work)), [home]);
+/// assert_eq!(a.get(home).map(Text::to_string).as_deref(), Some("Home"));
+///
+/// a.edit(|tree| tree.remove(work))?;
+/// b.edit(|tree| tree.at(home)?.push(" office"))?;      // has not seen the removal
+/// sync(&mut a, &mut b)?;
+/// assert!(a.is_empty());
+/// let conflict = a.conflicts().remove(0);
+/// assert_eq!(conflict.value.to_string(), "Home office");
+/// a.edit(|tree| tree.restore(&conflict))?;
+/// assert_eq!(a.parent(home), Some(work));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct Tree<S: DotStore> {
+    nodes: Nodes<S>,
+    /// Built by the first read, and then kept up to date by each delta.
+    index: OnceLock<Box<Index>>,
+    /// In an edit's delta: the edit's changes to the shape.
+    draft: Option<Box<Draft>>,
+}
+
+type Nodes<S> = DotMap<NodeId, Node<S>>;
+
+impl<S: DotStore> Default for Tree<S> {
+    fn default() -> Self {
+        Self::of(DotMap::default())
+    }
+}
+
+impl<S: DotStore> PartialEq for Tree<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.nodes == other.nodes
+    }
+}
+
+impl<S: DotStore + Debug> Debug for Tree<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter().map(|(id, value)| (id, (self.parent(id), value)))).finish()
+    }
+}
+
+impl<S: DotStore> Tree<S> {
+    fn of(nodes: Nodes<S>) -> Self {
+        Self { nodes, index: OnceLock::new(), draft: None }
+    }
+
+    fn index(&self) -> &Index {
+        self.index.get_or_init(|| Box::new(Index::of(&self.nodes)))
+    }
+
+    /// Returns the number of nodes, at all levels. O(1).
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.nodes.len() - self.index().hidden.len()
+    }
+
+    /// Returns whether it is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns whether a node is in the tree. O(log n).
+    #[must_use]
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.index().shows(node)
+    }
+
+    /// Returns the value of a node. O(log n).
+    #[must_use]
+    pub fn get(&self, node: NodeId) -> Option<&S> {
+        self.nodes.get(&node).filter(|_| self.contains(node)).map(|node| &node.value)
+    }
+
+    /// Returns the parent of a node, or `None` if the node is at the top level or missing. O(log n).
+    #[must_use]
+    pub fn parent(&self, node: NodeId) -> Option<NodeId> {
+        self.index().parent(node).filter(|_| self.contains(node))
+    }
+
+    /// Returns the children of a node in order, or the top level for `None`. A missing node has none. O(log n).
+    #[must_use]
+    pub fn children(&self, parent: Option<NodeId>) -> &[NodeId] {
+        if parent.is_none_or(|parent| self.contains(parent)) { self.index().children(parent) } else { &[] }
+    }
+
+    /// Iterates over all nodes with their values, depth first: each node comes before its children.
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &S)> + '_ {
+        let mut pending: Vec<NodeId> = self.children(None).iter().rev().copied().collect();
+        std::iter::from_fn(move || {
+            let id = pending.pop()?;
+            pending.extend(self.index().children(Some(id)).iter().rev());
+            Some((id, &self.nodes.get(&id)?.value))
+        })
+    }
+}
