@@ -14,7 +14,7 @@ use causal::{Minter, Reason};
 use crdt::{
     AwMap, AwSet, BoundedCounter, Counter, Deadline, Delta, Digest, Document, DwFlag, Edit, Error, EwFlag, Expiring,
     GCounter, GSet, Hll, Lattice, LatticeBytes, Log, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, Num,
-    Owner, PnCounter, Replica, RwSet, Seq, State, StoreBytes, Text, ZSet,
+    Owner, PnCounter, Replica, RwSet, Seq, State, StoreBytes, Text, Tree, ZSet,
 };
 use quickcheck::{Arbitrary, Gen};
 
@@ -162,6 +162,18 @@ fn all() -> Vec<Sample> {
                 |it| it.value().write(1),
                 |it| it.expire(Deadline::At(1_800_000_000_000)),
                 |it| it.expire(Deadline::Never),
+            ],
+        ),
+        samples::<Tree<EwFlag<u64>>>(
+            "tree",
+            &[
+                |it| it.push(None).and_then(|node| it.at(node)?.enable()),
+                |it| {
+                    let parent = it.push(None)?;
+                    let child = it.push(None)?;
+                    it.move_to(child, Some(parent), 0)
+                },
+                |it| it.push(None).and_then(|node| it.remove(node)),
             ],
         ),
         samples::<Document<u64>>(

@@ -14,6 +14,7 @@ mod rules;
 mod sequences;
 mod stored;
 mod string_rules;
+mod tree;
 mod tutorial;
 
 use causal::Minter;
