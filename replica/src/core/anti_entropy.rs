@@ -350,11 +350,16 @@ impl Core {
             let reachable = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
             // A member that has not heard of this node's return still turns to the next owner.
             let is_known = view.detours.values().all(|detour| *detour != Detour::Unknown);
-            let takes_over = local.catch_up.may_be_stale && is_known && reachable >= usize::from(replicas.majority());
+            // An owner that has not connected yet may be the deputy, and its deltas do not arrive here.
+            let is_recent = |since_ms: u64| now_ms <= since_ms + 2 * SILENCE_MS;
+            let awaits_link = local.catch_up.resumed_at_ms.is_some_and(is_recent)
+                && replicas.serving.iter().any(|node| view.detours.contains_key(node));
+            let has_majority = reachable >= usize::from(replicas.majority());
+            let takes_over = local.catch_up.may_be_stale && is_known && !awaits_link && has_majority;
             local.catch_up.may_be_stale &= !takes_over;
             local.catch_up.has_skipped_layout = false;
             // Right after a start, live owners have not reported yet.
-            local.catch_up.resumed_at_ms.take_if(|since_ms| reachable > 1 || now_ms > *since_ms + 2 * SILENCE_MS);
+            local.catch_up.resumed_at_ms.take_if(|since_ms| (reachable > 1 && !awaits_link) || !is_recent(*since_ms));
             if takes_over {
                 self.take_over(view, partition, now_ms);
             }

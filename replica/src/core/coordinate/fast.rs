@@ -115,7 +115,13 @@ impl Core {
         if self.queue.is_too_long(Ticket(self.next_ticket)) {
             self.promote_all(step);
         }
-        // An owner coordinates whatever is forwarded to it.
+        // An owner coordinates whatever is forwarded to it, unless the sender has skipped an earlier one.
+        if let Origin::Node(from, ..) = caller.origin()
+            && plan.owners.own > 1
+            && self.skipped_owner(request.route(), from).is_some()
+        {
+            return Err(request);
+        }
         let coordinates = plan.owners.coordinator() == plan.owners.own || matches!(caller.origin(), Origin::Node(..));
         let has_dots = || self.partitions.get(request.partition).is_some_and(|it| it.minted() < MAX_RUN_EVENTS / 2);
         match &request.operation {

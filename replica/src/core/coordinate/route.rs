@@ -148,7 +148,7 @@ impl Core {
 
     /// Returns a reachable owner that ranks between the sender and this node, where the sender is the coordinator. One that has just
     /// started meets the owners one by one, and would otherwise have two deputies.
-    fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
+    pub(super) fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let mut reachable = view.replicas_on(route).serving.iter().copied().filter(|node| view.alive.contains(node));
         reachable.next().filter(|first| *first == from)?;
