@@ -278,13 +278,18 @@ where
             self.update_defaults();
         } else if is_new {
             before_storing(self, &bytes);
-            let delta = draft(id, &change)?;
-            let change = self.history.next(&id.into(), 0, delta.to_bytes());
-            self.flush(Some(&Record::Change(&change)), 0)?;
-            self.history.record(Step::Change(change));
-            self.take(&delta);
+            self.store_as_first_edit(id, &draft(id, &change)?)?;
         }
         Ok(is_new)
+    }
+
+    /// Stores defaults as 0.3.0 did: as the only change of their actor, without a time.
+    fn store_as_first_edit(&mut self, actor: ActorId, defaults: &Delta<S>) -> Result<(), Error<A>> {
+        let change = self.history.next(&actor.into(), 0, defaults.to_bytes());
+        self.flush(Some(&Record::Change(&change)), 0)?;
+        self.history.record(Step::Change(change));
+        self.take(defaults);
+        Ok(())
     }
 
     /// Shows the defaults that the stored state lacks now.

@@ -320,7 +320,7 @@ pub mod internal {
     pub use crate::bytes::defaults::Defaults;
     pub use crate::bytes::{read_record, unload_whole};
     pub use crate::kernel::renaming::Renaming;
-    pub use crate::kernel::repair::{Findings, Merge};
+    pub use crate::kernel::repair::{Findings, Merge, Repair};
     pub use crate::kernel::runs::VisitRun;
     pub use crate::kernel::stable::Cut;
     pub use crate::kernel::store::Removal;

@@ -190,3 +190,50 @@ test("the difference of two texts ends at the caret and splits no character", ()
   assert.deepEqual(difference("😀", "😁"), { index: 0, removed: 2, inserted: "😁" });
   assert.deepEqual(difference("\u{1f600}", "\u{1fa00}"), { index: 0, removed: 2, inserted: "\u{1fa00}" });
 });
+
+test("a card moves to another column by its id, and keeps what is typed in it meanwhile", async () => {
+  const [[ann], [bob, client]] = [await open("board"), await open("board")];
+  await ann.edit((draft) => (draft.set([], { todo: [{ id: 1 }, { id: 2 }], done: [] }), draft.setText(["todo", { id: 2 }, "notes"], "call")));
+  await until(() => bob.get(["todo", { id: 2 }, "notes"]) === "call");
+  client.setOnline(false);
+  await bob.edit((draft) => draft.splice(["todo", { id: 2 }, "notes"], 4, 0, " the bank"));
+  await ann.edit((draft) => (draft.moveTo(["todo", { id: 2 }], ["done", 0]), draft.splice(["done", 0, "notes"], 0, 0, "Do ")));
+  const snapshot = (client.setOnline(true), bob.snapshot);
+  await until(() => [ann, bob].every((it) => it.get(["done", 0, "notes"]) === "Do call the bank"));
+  assert.deepEqual([bob.snapshot, bob.allConflicts(), snapshot.done], [ann.value, [], []]);
+  await assert.rejects(ann.edit((draft) => draft.set(["todo", { id: 9 }, "n"], 1)), /no record with the id 9/);
+  await assert.rejects(ann.edit((draft) => draft.moveTo(["done"], ["done", 0, "inner"])), /into itself/);
+  await assert.rejects(ann.edit((draft) => draft.moveTo(["todo", 0], ["done", 0, "notes", 0])), /expected array/);
+});
+
+test("an edit of a removed element is a conflict, which a device restores or dismisses", async () => {
+  for (const restores of [true, false]) {
+    const [[ann], [bob, client]] = [await open(`removed ${restores}`), await open(`removed ${restores}`)];
+    await ann.edit((draft) => draft.set([], { invoices: [{ number: "A", paid: false }] }));
+    await until(() => bob.get(["invoices", 0]));
+    client.setOnline(false);
+    await bob.edit((draft) => draft.set(["invoices", 0, "paid"], true));
+    await ann.edit((draft) => draft.remove(["invoices", 0])).then(() => ann.synced());
+    let changes = 0;
+    ann.on("change", () => (changes += 1));
+    client.setOnline(true);
+    await until(() => ann.allConflicts()[0]?.values[1].number);
+    const [{ id, ...conflict }, paid] = [ann.allConflicts()[0], { number: "A", paid: true }];
+    assert.deepEqual([conflict, changes > 0], [{ kind: "removed-element", path: ["invoices"], values: [null, paid] }, true]);
+    assert.deepEqual([ann.conflicts(), ann.siblings(["invoices"])], [[["invoices"]], [[], [paid]]]);
+    assert.deepEqual([await (restores ? ann.restore(id) : ann.dismiss(id)), await ann.dismiss(id)], [true, false]);
+    await until(() => bob.conflicts().length === 0);
+    assert.deepEqual(bob.value, { invoices: restores ? [paid] : [] });
+  }
+});
+
+test("defaults are no edit, and those of a later version show in a document that has contents", async () => {
+  const storage = inMemory();
+  const [first, client] = await open("defaults", { storage });
+  await first.initialize({ title: "Untitled", hint: "drag" }).then(() => first.synced());
+  assert.deepEqual([first.value, first.unsent], [{ title: "Untitled", hint: "drag" }, 0]);
+  await first.edit((draft) => draft.remove(["hint"])).then(() => client.close());
+  const [later] = await open("defaults", { storage, online: false });
+  assert.equal(await later.initialize({ title: "Board", hint: "drop", theme: "dark" }), false);
+  assert.deepEqual(later.value, { title: "Untitled", theme: "dark" });
+});

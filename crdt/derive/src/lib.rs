@@ -136,7 +136,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let docs = idents.iter().map(|ident| format!("Descends into the field `{ident}`."));
     let doc = format!("The accessors of a [`{name}`] during an edit.");
     let copies = match plain.is_empty() {
-        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies renamed removed_by);),
+        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies renamed repairs removed_by);),
         false => quote!(
             fn part(&self, _: &::crdt::causal::CausalContext<#actor>) -> Self {
                 ::std::unreachable!()

@@ -102,6 +102,11 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
         timeless.into_iter().find(is_initial).map(|actor| Legacy { actor: actor.clone(), is_equal: false })
     }
 
+    /// Returns the marker that says that stored defaults have met their twins.
+    fn meeting() -> Dot<A> {
+        Dot::new(ACTOR.into(), FIRST_DEFAULT)
+    }
+
     fn change_of(&self, stored: &State<S>, version: &Version<A>) -> Delta<S> {
         let mut walk = Defaults::new(ACTOR.into(), stored.context(), self.legacy_in(stored, version));
         self.draft.each_default([Some(&**stored); 2], &mut walk);
@@ -110,8 +115,10 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
             // If a default of 0.3.0 has been removed, a missing one of ours cannot be told from it.
             let overwritten = self.draft.context().len() - drafted.len();
             if walk.accounted + overwritten < stored.context().max(actor) {
-                walk.losers.union(&walk.unaccounted.minus(&walk.followers));
                 walk.missing = CausalContext::new();
+                if !walk.twins.is_empty() && !stored.context().contains(&Self::meeting()) {
+                    walk.losers.union(&walk.unaccounted.minus(&walk.followers));
+                }
             }
         }
         let copy = self.draft.renamed(&Renaming::new(&walk.names, None).with_anchors(drafted)).unwrap_or_default();
@@ -138,11 +145,10 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
         let mut pairs = walk.twins.clone();
         pairs.extend(Renaming::new(&[], None).pairs(&stored.context().minus(&twinned).minus(&followers)));
         let renaming = Renaming::new(&pairs, Some((derivation, TWIN_KEY))).with_anchors(all.clone());
-        // Until this marker is stored, a default that is not live was removed by an edit, and so must its twin be.
-        let marker = Dot::new(ACTOR.into(), FIRST_DEFAULT);
-        if !stored.context().contains(&marker) {
+        // When they first meet, a default that is not live was removed by an edit, and so must its twin be.
+        if !stored.context().contains(&Self::meeting()) {
             removed.union(&renaming.dots(&twinned.minus(&live)));
-            dots.insert(marker);
+            dots.insert(Self::meeting());
         }
         removed.union(&twinned);
         removed.union(&followers);
@@ -157,4 +163,76 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
 /// Returns whether a change does more than add markers.
 fn shows<S: StoreBytes>(change: &Delta<S>, stored: &State<S>) -> bool {
     !change.touched().is_bottom() || !change.context().intersection(stored.context()).is_empty()
+}
+
+#[cfg(all(test, feature = "json"))]
+mod tests {
+    use causal::ActorId;
+    use serde_json::{Value, json};
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::draft;
+    use crate::{Counter, Durable, Edit, Error, Json, Memory, StoreBytes, sync};
+
+    type Change<'c, S> = &'c dyn Fn(&mut Edit<'_, S>) -> Result<(), Error<ActorId>>;
+
+    /// Returns a replica with defaults as 0.3.0 wrote them.
+    fn of_release<S: StoreBytes<Actor = ActorId>>(defaults: Change<'_, S>) -> Durable<S, Memory> {
+        let mut old = Durable::<S, _>::in_memory();
+        let actor = ActorId(xxh3_64(&draft(ActorId(0), defaults).unwrap().to_bytes()));
+        old.store_as_first_edit(actor, &draft(actor, defaults).unwrap()).unwrap();
+        old
+    }
+
+    fn board(extra: Value) -> impl Fn(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>> {
+        move |root| {
+            root.set(json!({"columns": [{"id": "todo", "cards": []}, {"id": "done", "cards": []}], "hint": "drag"}))?;
+            root.key("about").set_text("Hello world")?;
+            extra.as_object().into_iter().flatten().try_for_each(|(key, value)| root.key(key).set(value.clone()))
+        }
+    }
+
+    fn add_card(board: &mut Durable<Json, Memory>, id: u8) {
+        board.edit(|root| root.key("columns").index(0)?.key("cards").array().push()?.set(json!({"id": id}))).unwrap();
+    }
+
+    #[test]
+    fn edits_on_new_defaults_go_to_those_of_the_earlier_release() {
+        for extra in [json!({}), json!({"a theme": "dark"})] {
+            let (mut old, mut new) = (of_release(&board(json!({}))), Durable::<Json, _>::in_memory());
+            add_card(&mut old, 1);
+            new.initialize(board(extra.clone())).unwrap();
+            add_card(&mut new, 2);
+            new.edit(|root| root.key("about").text().insert(5, ",").and(root.remove("hint"))).unwrap();
+            new.edit(|root| root.key("columns").array().move_to(1, 0)).unwrap();
+            sync(&mut old, &mut new).unwrap();
+            let mut value = old.to_value();
+            value["columns"][1]["cards"].as_array_mut().unwrap().sort_by_key(|card| card["id"].as_u64());
+            let columns = json!([{"id": "done", "cards": []}, {"id": "todo", "cards": [{"id": 1}, {"id": 2}]}]);
+            let mut expected = extra;
+            (expected["about"], expected["columns"]) = (json!("Hello, world"), columns);
+            assert_eq!((value, old.to_value(), old.all_conflicts()), (expected, new.to_value(), Vec::new()));
+        }
+    }
+
+    #[test]
+    fn a_new_default_shows_beside_those_of_the_earlier_release_unless_it_may_be_a_removed_one() {
+        for (removes, has_theme) in [(false, true), (true, false)] {
+            let mut old = of_release(&board(json!({})));
+            old.edit(|root| if removes { root.remove("hint") } else { root.key("hint").set("drop") }).unwrap();
+            old.initialize(board(json!({"theme": "dark"}))).unwrap();
+            assert_eq!((old.key("hint").is_some(), old.key("theme").is_some()), (!removes, has_theme));
+            assert_eq!(old.to_value()["columns"].as_array().map(Vec::len), Some(2));
+        }
+    }
+
+    #[test]
+    fn a_counter_has_the_default_of_both_releases_once() {
+        let credit = |counter: &mut Edit<'_, Counter>| counter.add(100);
+        let (mut old, mut new) = (of_release(&credit), Durable::<Counter, _>::in_memory());
+        new.initialize(credit).unwrap();
+        old.edit(|it| it.add(-30)).and(new.edit(|it| it.add(-5))).unwrap();
+        sync(&mut old, &mut new).unwrap();
+        assert_eq!([old.value(), new.value()], [65; 2]);
+    }
 }

@@ -43,7 +43,7 @@ impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies renamed removed_by);
+    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies renamed repairs removed_by);
 
     /// The names stay, because the edits of others may need them.
     fn revert(

@@ -39,7 +39,7 @@ macro_rules! dot_store {
 
             const HAS_PAYLOADS: bool = $(<$store as $crate::DotStore>::HAS_PAYLOADS)||+;
 
-            $crate::__by_field!({ $($field)+ } agrees join join_delta group visitors shows clear copies renamed removed_by revert);
+            $crate::__by_field!({ $($field)+ } agrees join join_delta group visitors shows clear copies renamed repairs removed_by revert);
         }
     };
 }
@@ -117,6 +117,25 @@ macro_rules! __by_field {
     ({ $($field:ident)+ } renamed) => {
         fn renamed(&self, renaming: &$crate::internal::Renaming<Self::Actor>) -> ::std::option::Option<Self> {
             ::std::option::Option::Some(Self { $($field: $crate::DotStore::renamed(&self.$field, renaming)?),+ })
+        }
+    };
+    ({ $($field:ident)+ } repairs) => {
+        fn observe(
+            &self,
+            delta: &Self,
+            merge: &$crate::internal::Merge<'_, Self::Actor>,
+            findings: &mut $crate::internal::Findings<Self::Actor>,
+        ) {
+            $($crate::DotStore::observe(&self.$field, &delta.$field, merge, findings);)+
+        }
+
+        fn repair(&self, repair: &mut $crate::internal::Repair<'_, Self::Actor>) -> ::std::option::Option<Self> {
+            let mut delta = <Self as ::std::default::Default>::default();
+            $(if let ::std::option::Option::Some(part) = $crate::DotStore::repair(&self.$field, repair) {
+                delta.$field = part;
+                return ::std::option::Option::Some(delta);
+            })+
+            ::std::option::Option::None
         }
     };
     ({ $($field:ident)+ } removed_by) => {

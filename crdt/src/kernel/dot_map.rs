@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
 use crate::kernel::renaming::Renaming;
+use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -209,6 +210,17 @@ impl<K: Ord + Clone, S: DotStore> DotStore for DotMap<K, S> {
 
     fn renamed(&self, renaming: &Renaming<S::Actor>) -> Option<Self> {
         self.iter().map(|(key, store)| Some((key.clone(), store.renamed(renaming)?))).collect()
+    }
+
+    fn observe(&self, delta: &Self, merge: &Merge<'_, S::Actor>, findings: &mut Findings<S::Actor>) {
+        let nothing = S::default();
+        delta.iter().for_each(|(key, theirs)| self.get(key).unwrap_or(&nothing).observe(theirs, merge, findings));
+        let unnamed = self.iter().take_while(|_| !merge.is_named).filter(|(key, _)| delta.get(key).is_none());
+        unnamed.for_each(|(_, ours)| ours.observe(&nothing, merge, findings));
+    }
+
+    fn repair(&self, repair: &mut Repair<'_, S::Actor>) -> Option<Self> {
+        self.iter().find_map(|(key, store)| Some([(key.clone(), store.repair(repair)?)].into_iter().collect()))
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {

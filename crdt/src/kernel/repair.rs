@@ -10,6 +10,7 @@ use std::cell::OnceCell;
 use causal::{Actor, CausalContext, Dot};
 
 use crate::kernel::renaming::Renaming;
+use crate::kernel::session::Session;
 use crate::{Delta, DotStore, State};
 
 /// One step from a value to a member or an element. Unlike an index, it stays valid.
@@ -48,10 +49,26 @@ impl<A: Actor> Merge<'_, A> {
     }
 }
 
+/// One step of a repair.
+pub struct Repair<'r, A> {
+    /// The context of the state.
+    pub(crate) seen: &'r CausalContext<A>,
+    pub(crate) findings: &'r mut Findings<A>,
+    pub(crate) session: &'r mut Session<A>,
+}
+
+impl<A> std::fmt::Debug for Repair<'_, A> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Repair").finish_non_exhaustive()
+    }
+}
+
 /// A value as a replica had it before a merge changed its meaning.
 #[derive(Clone, Debug)]
 pub(crate) struct Version<A> {
     pub(crate) address: Address<A>,
+    /// A dot at that address. An object may hold several values that have one.
+    pub(crate) witness: Dot<A>,
     /// The key of the write that it conflicts with, or 0.
     pub(crate) cause: u64,
     /// The dots of the edits that the other side had not seen.
@@ -114,6 +131,7 @@ impl<A: Actor> Findings<A> {
             .chain(&mut self.displaced)
             .for_each(|(id, dots)| (*id, *dots) = (renaming.dot(id), renaming.dots(dots)));
         for version in &mut self.versions {
+            version.witness = renaming.dot(&version.witness);
             (version.address, version.edits) = (renamed(&version.address, renaming), renaming.dots(&version.edits));
         }
     }

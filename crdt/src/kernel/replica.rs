@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use causal::{Hlc, HybridClock, Lease, Minter};
 
-use crate::kernel::repair::Findings;
+use crate::kernel::repair::{Findings, Repair};
 use crate::kernel::session::Session;
 use crate::kernel::stable::Keep;
 use crate::{Delta, Digest, DotStore, Edit, Error, State};
@@ -404,7 +404,12 @@ impl<S: DotStore> Replica<S> {
         let mut clock = self.clock.clone();
         self.begin(clock.tick(wall_ms));
         let Self { state, session, findings, .. } = self;
-        let (touched, done) = draft(&**state, session, |root| S::repair(root, state.context(), findings));
+        let (touched, done) = draft(&**state, session, |root| {
+            *root.delta = state
+                .repair(&mut Repair { seen: state.context(), findings, session: root.session })
+                .unwrap_or_default();
+            Ok(())
+        });
         let delta = Delta::new(touched, std::mem::take(&mut session.context));
         if done.is_ok() && !delta.is_empty() && steps < MAX_REPAIR_STEPS {
             findings.observe(state, &delta);

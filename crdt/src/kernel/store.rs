@@ -6,7 +6,7 @@
 use causal::{Actor, CausalContext, Dot, DotFun, DoubleSpentDot, Hlc};
 
 use crate::kernel::renaming::Renaming;
-use crate::kernel::repair::{Findings, Merge};
+use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
 use crate::kernel::stable::Cut;
 use crate::kernel::undo::{Renames, revert_place};
@@ -170,14 +170,10 @@ pub trait DotStore: Clone + Default + PartialEq {
     #[doc(hidden)]
     fn observe(&self, _delta: &Self, _merge: &Merge<'_, Self::Actor>, _findings: &mut Findings<Self::Actor>) {}
 
-    /// Makes the next repair that merges have made necessary, or nothing if there is none. `seen` is the state's context.
+    /// Returns the entries that the next step of a repair touches, if this state needs one.
     #[doc(hidden)]
-    fn repair(
-        _root: &mut Edit<'_, Self>,
-        _seen: &CausalContext<Self::Actor>,
-        _findings: &mut Findings<Self::Actor>,
-    ) -> Result<(), Error<Self::Actor>> {
-        Ok(())
+    fn repair(&self, _repair: &mut Repair<'_, Self::Actor>) -> Option<Self> {
+        None
     }
 
     /// Returns the live contents that merging `delta` will remove.

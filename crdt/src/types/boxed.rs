@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
 use crate::kernel::renaming::Renaming;
+use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -205,6 +206,16 @@ impl<S: DotStore> DotStore for Boxed<S> {
     fn renamed(&self, renaming: &Renaming<S::Actor>) -> Option<Self> {
         let Some(store) = self.store() else { return Some(Self::default()) };
         store.renamed(renaming).map(|copy| if copy.is_bottom() { Self::default() } else { Self::of(copy) })
+    }
+
+    fn observe(&self, delta: &Self, merge: &Merge<'_, S::Actor>, findings: &mut Findings<S::Actor>) {
+        if delta.store.is_some() || (self.store.is_some() && !merge.is_named) {
+            self.or_empty().observe(&delta.or_empty(), merge, findings);
+        }
+    }
+
+    fn repair(&self, repair: &mut Repair<'_, S::Actor>) -> Option<Self> {
+        self.store()?.repair(repair).map(Self::of)
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {

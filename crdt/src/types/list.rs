@@ -124,6 +124,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
     const HAS_PAYLOADS: bool = true;
 
     crate::__by_field!({ slots items } agrees group walks);
+    crate::__by_field!({ items } repairs);
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.slots.join(own, &other.slots, theirs);

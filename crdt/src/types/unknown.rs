@@ -14,7 +14,10 @@ use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::tagged::{
     BOX, EMPTY, FIELDS, FieldId, FieldUse, ITEMS, MAP, NUMBER, OPAQUE, POSITIONAL, VALUES, VARINTS,
 };
+use crate::kernel::runs::VisitRun;
+use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::Removal;
+use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::bytes::read_box;
 use crate::{Boxed, Contribution, DotMap, DotStore, Edit, Error, Held, Seq, StoreBytes, StoreReader, StoreWriter};
@@ -61,8 +64,22 @@ impl<A: Actor> DotStore for Any<A> {
 
     crate::__by_field!(
         { values number map inner varints items fields }
-        agrees join join_delta group visitors clear copies removed_by revert
+        agrees join join_delta group walks clear copies removed_by revert
     );
+
+    /// The edits inside a removed element of a list are garbage too, unless conflicts are kept.
+    fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
+        let Self { values, number, map, inner, varints, items, fields } = self;
+        macro_rules! each {
+            ($($part:ident)+) => { $($part.each_garbage(cut, visit);)+ };
+        }
+        each!(values number map inner varints items fields);
+        let list = self.list_items().filter(|_| cut.keep == Keep::Nothing && self.positional(0).is_some());
+        let removed = list.into_iter().flat_map(DotMap::iter).filter(|(_, item)| item.positional(0).is_none());
+        for (_, item) in removed.filter(|(_, item)| cut.seen.covers(&held(*item))) {
+            item.each_stray(&Self::default(), visit);
+        }
+    }
 
     /// The edits inside a removed element of a list do not show, as in an app that has the type.
     fn shows(&self) -> bool {

@@ -1,7 +1,10 @@
 //! No edit of a document is lost or misplaced in silence: between peers, and between devices and a hub.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
+mod defaults;
 mod model;
+mod moves;
+mod sets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -196,4 +199,56 @@ fn every_edit_of_devices_shows_or_was_replaced_or_is_listed() {
 fn edits_of_different_members_elements_and_words_make_no_conflict() {
     check(Peers::new, Edits::Disjoint, 200);
     check(Devices::new, Edits::Disjoint, 200);
+}
+
+type Doc = Durable<Json, Memory>;
+
+fn pair(value: serde_json::Value) -> [Doc; 2] {
+    let [mut a, mut b] = [(); 2].map(|()| Doc::in_memory());
+    a.edit(|doc| doc.set(value)).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    [a, b]
+}
+
+/// Syncs two replicas, and returns their value and the kinds of their conflicts.
+fn merged([a, b]: &mut [Doc; 2]) -> (serde_json::Value, Vec<&'static str>) {
+    sync(a, b).unwrap();
+    assert_eq!((a.to_value(), a.all_conflicts()), (b.to_value(), b.all_conflicts()));
+    (a.to_value(), a.all_conflicts().iter().map(|it| it.kind.name()).collect())
+}
+
+/// Parses a path such as `todo.0.notes`, in which `#7` is the record with that id.
+fn path(text: &str) -> Vec<PathSegment> {
+    let segment = |it: &str| match (it.parse(), it.strip_prefix('#')) {
+        (Ok(index), _) => PathSegment::Index(index),
+        (_, Some(id)) => PathSegment::id(id.parse::<u64>().unwrap()),
+        _ => PathSegment::Name(it.to_owned()),
+    };
+    text.split('.').map(segment).collect()
+}
+
+fn set(doc: &mut Doc, place: &str, value: impl Into<serde_json::Value>) {
+    doc.edit(|root| root.at(&path(place), |it| it.set(value))).unwrap();
+}
+
+#[test]
+fn typing_in_a_text_that_a_node_writes_anew_is_listed_with_the_whole_text() {
+    let mut world = Devices::new(1);
+    let phone = &mut world.all[0].0;
+    phone.edit(|root| root.key("text").set_text("Hello world")).unwrap();
+    for _ in 0..100 {
+        phone.edit(|root| root.key("text").text().insert(5, "x")).unwrap();
+        phone.edit(|root| root.key("text").text().remove(5..6).and(root.key("n").add(1))).unwrap();
+    }
+    world.node.sync(phone);
+    phone.edit(|root| root.key("text").text().insert(6, "wide ")).unwrap();
+    let (Node { hub, author, .. }, horizon) = (&mut world.node, crdt::hub::Horizon::Now);
+    assert_ne!(hub.rewrite_sequences(author, START_MS + 1_000).unwrap(), crdt::hub::Part::None);
+    hub.compact(author, START_MS + 1_000, horizon).unwrap();
+    world.node.store(crdt::hub::Part::Snapshot);
+    world.node.sync(phone);
+    let conflict = world.node.hub.all_conflicts().remove(0);
+    assert_eq!((conflict.kind.name(), &conflict.values[1]), ("text", &"Hello wide world".into()));
+    phone.edit(|root| root.restore(&conflict.id)).unwrap();
+    assert_eq!((phone.to_value()["text"].as_str(), phone.all_conflicts()), (Some("Hello wide world"), vec![]));
 }

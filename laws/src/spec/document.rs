@@ -24,7 +24,7 @@ pub enum DocumentCommand {
     Rewrite(String, u32),
     /// Adds so many sixtieths to the member `total`.
     Add(i64),
-    /// Sets the member `array`.
+    /// Sets the member `array`. It does not only add or remove elements.
     SetArray(Vec<u32>),
     /// Appends to it.
     Push(u32),
@@ -114,6 +114,12 @@ fn check_array(history: &Edits<'_>, value: &DocumentValue) -> Result<(), String>
     (found == pushed).then_some(()).ok_or_else(|| format!("array should have the pushes {pushed:?}"))
 }
 
+/// Returns whether a set may be written as inserts or removals, and not as a replacement.
+fn only_adds_or_removes(siblings: &[Vec<u32>], new: &[u32]) -> bool {
+    let has_all = |all: &[u32], part: &[u32]| part.iter().all(|it| all.contains(it));
+    matches!(siblings, [old] if old != new && (has_all(old, new) || has_all(new, old)))
+}
+
 /// An edit beside a removal survives, and half a record says that it is one.
 fn check_record(history: &Edits<'_>, value: &DocumentValue) -> Result<(), String> {
     let survives = |command: DocumentCommand| {
@@ -157,6 +163,7 @@ impl Spec for Document {
             Initialize => (*before == DocumentValue::default() && number <= 3).then_some(Initialize),
             Write(key, _) => Some(Write(key.clone(), number)),
             Rewrite(key, _) => Some(Rewrite(key.clone(), number)),
+            SetArray(array) => (!only_adds_or_removes(&before.arrays, array)).then(|| command.clone()),
             Push(_) => (!before.arrays.is_empty()).then_some(Push(PUSHED + number)),
             CreateRecord => before.record.is_empty().then_some(CreateRecord),
             EditRecord | RemoveRecord => (!before.record.is_empty() && number > 3).then(|| command.clone()),

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 
-fn value(cluster: &mut Cluster, node: usize) -> Value {
+pub fn value(cluster: &mut Cluster, node: usize) -> Value {
     let reply = cluster.run(node, "JSON.GET k").reply.concat();
     if reply == "nil" { Value::Null } else { serde_json::from_str(&reply).expect(&reply) }
 }
 
-fn heal(cluster: &mut Cluster) {
+pub fn heal(cluster: &mut Cluster) {
     cluster.split(&[]);
     cluster.advance(3_000);
 }
@@ -78,16 +78,17 @@ fn snapshot_from_a_long_netsplit_does_not_revive_a_deleted_document() {
 }
 
 /// A device, and its connection to a node.
-struct Phone {
-    device: Device<Memory>,
-    storage: Memory,
+pub struct Phone {
+    pub device: Device<Memory>,
+    pub storage: Memory,
     link: Option<(usize, Subscription)>,
     up: VecDeque<Vec<u8>>,
     down: VecDeque<Vec<u8>>,
 }
 
 impl Phone {
-    fn open(storage: Memory, seed: u64) -> Self {
+    /// An even seed gives it defaults.
+    pub fn open(storage: Memory, seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let (skew_ms, secret) = (random.u64(..100_000), move || Ok(random.u128(..).to_le_bytes()));
         let mut device =
@@ -129,7 +130,7 @@ impl Phone {
         subscription.claim().into_iter().for_each(|claim| drop(cluster.for_device(*node, true, claim)));
     }
 
-    fn sync(&mut self, cluster: &mut Cluster, node: usize) {
+    pub fn sync(&mut self, cluster: &mut Cluster, node: usize) {
         self.connect(node);
         for _ in 0..40 {
             self.serve(cluster);

@@ -15,6 +15,7 @@ mod generate;
 mod growth;
 mod moves;
 mod network;
+mod no_edit_lost;
 mod paths;
 mod scenario;
 mod spec;

@@ -435,7 +435,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 && note.dots.covers(&edits)
                 && (note.kind == Kind::Resolved || note.bytes.len() >= version.value.len())
         };
-        let is_moot = if version.edits.is_empty() { !place.shows() } else { edits.is_empty() };
+        let is_here = place.shows() && place.dots().contains(&version.witness);
+        let is_moot = if version.edits.is_empty() { !is_here } else { edits.is_empty() };
         let shows_as_it_was = || {
             self.base.and_then(|root| root.path_of(&version.address)).is_some()
                 && place.to_listed(&CausalContext::new()) == version.value

@@ -230,12 +230,28 @@ impl<'j, A: Actor> Moves<'j, A> {
                 let cargo = self.state.place_at(&now).map(Json::cargo).unwrap_or_default();
                 return self.send_back(root, latest.unwrap_or(&it), (now, &cargo, None), findings).map(|()| true);
             }
+            if let Some(resets) = self.resets_of_removal(it, &cargo, findings) {
+                return root.erase(&self.state.part(&resets)).map(|()| true);
+            }
             if self.has_room(it, way.is_empty()) {
                 let note = Note::new(Kind::Followed, it.note.id.clone(), Hlc(0), it.note.key);
                 return self.carry(root, (it, note), &cargo, findings).map(|()| true);
             }
         }
         Ok(false)
+    }
+
+    /// Returns the resets of counters that the removal of a whole value has left at its source. They do not follow, because
+    /// the copy keeps its contents as a conflict.
+    fn resets_of_removal(&self, it: &Move<A>, cargo: &Dots<A>, findings: &Findings<A>) -> Option<Dots<A>> {
+        let atoms = self.state.place_at(self.destination(it)?)?.atom_dots();
+        let (source, removed) = (self.state.place_at(&it.source)?, findings.removed.intersection(&it.carried));
+        let mut resets = cargo.minus(&source.edits_among(cargo)).minus(&from_counter(cargo, FIRST_DERIVED));
+        source
+            .each_place(&mut |_, place, _| resets = resets.minus(&place.note_kinds().map(|it| it.0.clone()).collect()));
+        let is_whole =
+            !atoms.is_empty() && source.fields.atoms.is_empty() && self.renaming(it).dots(&removed).covers(&atoms);
+        Some(resets).filter(|resets| is_whole && !resets.is_empty())
     }
 
     /// Returns whether edits can follow a move. If not, they stay at its source and are a conflict.
@@ -354,8 +370,8 @@ impl<'j, A: Actor> Moves<'j, A> {
 
     /// Removes the copies of the dots that were removed while they were copied. A value that was removed whole keeps its
     /// contents, so it is a conflict.
-    fn remove(&self, root: &mut Edit<'_, Json<A>>, findings: &mut Findings<A>) -> Result<bool, Error<A>> {
-        let mut removed = std::mem::take(&mut findings.removed);
+    fn remove(&self, root: &mut Edit<'_, Json<A>>, findings: &Findings<A>) -> Result<bool, Error<A>> {
+        let mut removed = findings.removed.clone();
         if removed.is_empty() {
             return Ok(false);
         }
@@ -381,7 +397,7 @@ impl<'j, A: Actor> Moves<'j, A> {
             news = copies.minus(&removed).minus(&done);
             removed.union(&news);
         }
-        let (mut live, mut whole) = (removed.intersection(&self.state.dots()), Vec::new());
+        let (mut live, mut whole) = (removed.minus(&done).intersection(&self.state.dots()), Vec::new());
         for (address, arrival) in self.arrivals.values() {
             let Some(place) = self.state.place_at(address).filter(|it| !it.fields.atoms.is_empty()) else { continue };
             if live.covers(&place.atom_dots()) {

@@ -6,7 +6,7 @@
 
 use std::cell::OnceCell;
 
-use causal::{Actor, CausalContext, Hlc};
+use causal::{Actor, CausalContext, Dot, Hlc};
 
 use crate::DotStore as _;
 use crate::kernel::repair::{Address, Findings, Link, Merge, Version};
@@ -75,9 +75,11 @@ impl<'o, A: Actor> Observer<'o, A> {
     }
 
     /// Notes the value at the current place as this replica has it.
-    pub(super) fn list(&mut self, value: &Json<A>, cause: u64, edits: CausalContext<A>) {
+    pub(super) fn list(&mut self, value: &Json<A>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
+        let Some(witness) = edits.dots().next().or_else(|| Some(cause?.0.clone())) else { return };
+        let cause = cause.map_or(0, |(_, key)| key);
         let value = value.to_listed(&edits);
-        self.findings.versions.push(Version { address: self.address.clone(), cause, edits, value });
+        self.findings.versions.push(Version { address: self.address.clone(), witness, cause, edits, value });
         self.findings.is_due = true;
     }
 
@@ -86,8 +88,7 @@ impl<'o, A: Actor> Observer<'o, A> {
         let own = self.merge.own;
         let notes =
             theirs.notes(&[Kind::Moved, Kind::Followed, Kind::Arrived, Kind::Kept, Kind::Guessed, Kind::Replaced]);
-        let news: Vec<Note<A>> =
-            notes.into_iter().filter(|(dot, _)| !own.contains(dot)).map(|(_, note)| note).collect();
+        let news = Vec::from_iter(notes.into_iter().filter(|(dot, _)| !own.contains(dot)));
         let live = OnceCell::new();
         let live = || live.get_or_init(|| ours.cargo());
         let dead = |dots: &CausalContext<A>| dots.intersection(own).minus(live());
@@ -98,8 +99,9 @@ impl<'o, A: Actor> Observer<'o, A> {
                 && has_arrival(theirs)
                 && !ours.atom_dots().minus(&guess.dots).minus(self.merge.gone()).is_empty()
         };
-        let is_listed: Vec<bool> = news.iter().map(|note| note.kind == Kind::Guessed && !is_collision(note)).collect();
-        for (note, is_listed) in news.iter().zip(is_listed) {
+        let is_listed: Vec<bool> =
+            news.iter().map(|(_, note)| note.kind == Kind::Guessed && !is_collision(note)).collect();
+        for ((dot, note), is_listed) in news.iter().zip(is_listed) {
             self.findings.is_due |= note.kind.stays();
             match note.kind {
                 Kind::Moved | Kind::Followed => {
@@ -115,13 +117,13 @@ impl<'o, A: Actor> Observer<'o, A> {
                 Kind::Guessed if ours.shows() && !is_away && is_listed => {
                     let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
                     if !unseen.is_empty() || !self.carried(0).covers(&dead(&note.dots)) {
-                        self.list(ours, note.key, unseen);
+                        self.list(ours, Some((dot, note.key)), unseen);
                     }
                 }
                 _ => {}
             }
         }
-        self.replaced_words(ours, news.iter().filter(|note| note.kind == Kind::Replaced && !is_away).collect());
+        self.replaced_words(ours, news.iter().filter(|(_, note)| note.kind == Kind::Replaced && !is_away).collect());
     }
 
     /// Returns whether the source of a move holds what was put there later, or another record that was put there concurrently.
@@ -152,7 +154,7 @@ impl<'o, A: Actor> Observer<'o, A> {
                 if is_earlier && theirs.note_kinds().next().is_none() {
                     let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
                     if !edits.is_empty() {
-                        self.list(theirs, note.key, edits);
+                        self.list(theirs, Some((dot, note.key)), edits);
                     }
                 }
             } else if !note.dots.intersection(self.merge.theirs).is_empty()
@@ -170,7 +172,7 @@ impl<'o, A: Actor> Observer<'o, A> {
         if element.shows() && list.presence_of(id).all(is_removed) {
             let edits = element.edits_among(&element.dots().minus(self.merge.gone()));
             if !edits.is_empty() && !element.dots().intersection(self.merge.gone()).is_empty() {
-                self.list(element, 0, edits);
+                self.list(element, None, edits);
             }
         }
     }
@@ -178,7 +180,7 @@ impl<'o, A: Actor> Observer<'o, A> {
     /// Notes a text whole if the delta writes it anew, and has not seen all that was typed. That has lost its place then.
     fn replaced_text(&mut self, ours: &Json<A>, theirs: &Json<A>) {
         let is_removed = |dot| self.merge.theirs.contains(dot) && self.merge.gone().contains(dot);
-        let is_text = |(_, atom): &(&causal::Dot<A>, &crate::Stamped<Atom>)| atom.value == Atom::Text;
+        let is_text = |(_, atom): &(&Dot<A>, &crate::Stamped<Atom>)| atom.value == Atom::Text;
         let mut atoms = ours.fields.atoms.iter().filter(is_text);
         let Some(text) = ours.text().filter(|_| atoms.any(|(dot, _)| is_removed(dot))) else { return };
         let staying = ours.fields.atoms.part(&ours.atom_dots().minus(self.merge.gone()));
@@ -186,7 +188,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             let mut typed = text.dots().minus(self.merge.gone());
             creations(&staying, &Atom::Text).iter().for_each(|creation| typed = typed.minus(&creation.dots()));
             if !typed.is_empty() {
-                self.list(ours, 0, typed);
+                self.list(ours, None, typed);
             }
         }
     }

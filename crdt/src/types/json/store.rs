@@ -5,7 +5,7 @@ use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, Reader};
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::defaults::Defaults;
 use crate::kernel::renaming::Renaming;
-use crate::kernel::repair::{Findings, Merge};
+use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
 use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::Removal;
@@ -146,14 +146,19 @@ impl<A: Actor> DotStore for Json<A> {
     }
 
     /// Values are listed first, so that their notes follow any move. Texts come next, so that no move meets half a set.
-    fn repair(root: &mut Edit<'_, Self>, seen: &CausalContext<A>, findings: &mut Findings<A>) -> Result<(), Error<A>> {
-        let (Some(state), Some(derivation)) = (root.base, root.session.derivation) else { return Ok(()) };
-        while let Some(version) = findings.versions.pop() {
-            if root.list_version(&version)? {
-                return Ok(());
+    fn repair(&self, Repair { seen, findings, session }: &mut Repair<'_, A>) -> Option<Self> {
+        let (derivation, mut delta) = (session.derivation?, Self::default());
+        let step = |root: &mut Edit<'_, Self>| {
+            for version in &findings.versions {
+                if root.list_version(version)? {
+                    return Ok(true);
+                }
             }
-        }
-        if root.repair_words()? { Ok(()) } else { Moves::of(state, seen, derivation).repair(root, findings).map(drop) }
+            Ok(root.repair_words()? || Moves::of(self, seen, derivation).repair(root, findings)?)
+        };
+        // A failure ends the search, and fails the edit.
+        let is_made = Edit { base: Some(self), delta: &mut delta, session, depth: 0 }.or_fail_all(step);
+        is_made.unwrap_or(true).then_some(delta)
     }
 
     /// The reset of a number stays while its place has a value: an increment of a device that is away still needs it. The

@@ -251,11 +251,11 @@ fn descendants<A: Actor>(note: &Note<A>, all: &[(&Dot<A>, Note<A>)]) -> CausalCo
 
 impl<A: Actor> Observer<'_, A> {
     /// Notes a text whole if a set replaces a word in which this replica has concurrent keystrokes.
-    pub(super) fn replaced_words(&mut self, ours: &Json<A>, notes: Vec<&Note<A>>) {
+    pub(super) fn replaced_words(&mut self, ours: &Json<A>, notes: Vec<&(&Dot<A>, Note<A>)>) {
         let Some(text) = ours.text().filter(|_| !notes.is_empty()) else { return };
         let (dots, characters) = ours.characters();
         let rivals = std::cell::OnceCell::new();
-        for note in notes {
+        for (own_dot, note) in notes {
             let position = |dot: &Dot<A>, end: usize| match text.characters().position_of(dot) {
                 Some((index, is_live)) => Some(index + usize::from(is_live && end == 0)),
                 None => ours.fields.atoms.get(dot).map(|_| end),
@@ -291,7 +291,7 @@ impl<A: Actor> Observer<'_, A> {
             let typed = region.filter(|at| !is_claimed(at) && !self.merge.gone().contains(&dots[*at])).filter(touches);
             let typed: CausalContext<A> = typed.map(|at| dots[at].clone()).collect();
             if is_cut || !typed.is_empty() {
-                self.list(ours, note.key, typed);
+                self.list(ours, Some((own_dot, note.key)), typed);
             }
         }
     }

@@ -51,7 +51,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
 
     const HAS_PAYLOADS: bool = S::HAS_PAYLOADS;
 
-    crate::__by_field!({ entries } group shows);
+    crate::__by_field!({ entries } group shows repairs);
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
         if self.packed().is_none() && other.packed().is_none() {

@@ -2,6 +2,7 @@
 
 use causal::{Actor, CausalContext};
 
+use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -16,7 +17,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ nodes } agrees walks);
+    crate::__by_field!({ nodes } agrees walks repairs);
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.nodes.join(own, &other.nodes, theirs);
@@ -65,6 +66,14 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
 
     fn part(&self, dots: &CausalContext<A>) -> Self {
         Self::of(self.nodes.part(dots))
+    }
+
+    /// Only default values are copied, and they have no removals whose dots would need new names.
+    fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
+        self.nodes
+            .iter()
+            .all(|(_, node)| node.removals.is_empty())
+            .then(|| self.nodes.renamed(renaming).map(Self::of))?
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {

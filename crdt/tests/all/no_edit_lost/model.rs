@@ -96,9 +96,10 @@ impl Step {
     }
 }
 
-/// The replicas of one document. The last writer is a backend.
+/// The replicas of one document. The last writers are backends.
 pub(crate) trait World {
     const WRITERS: usize;
+    const BACKENDS: usize = 1;
 
     fn read(&mut self, writer: usize) -> View;
     fn edit(&mut self, writer: usize, step: &Step);
@@ -398,7 +399,7 @@ impl Model {
     }
 
     fn edit<W: World>(&mut self, world: &mut W, writer: usize) {
-        let (before, is_backend) = (world.read(writer), writer == W::WRITERS - 1);
+        let (before, is_backend) = (world.read(writer), writer >= W::WRITERS - W::BACKENDS);
         let Some((step, removes)) = self.choose(&before, writer, is_backend) else { return };
         self.log.push(format!("{writer}: {step:?}"));
         world.edit(writer, &if is_backend { step.as_whole_set(before.value.clone()) } else { step.clone() });

@@ -1,0 +1,106 @@
+//! Defaults never hide, double or revive anything, whatever other defaults exist.
+
+use crdt::hub::Status;
+use crdt::prelude::*;
+use serde_json::json;
+
+use super::{Doc, Environment, merged, set};
+use crate::hub::Node;
+
+#[derive(Clone, Debug, Default, PartialEq, Crdt)]
+struct Board {
+    title: LwwRegister<String>,
+    about: Text,
+    columns: List<Text>,
+    credit: Counter,
+    tags: AwSet<String>,
+    owners: Map<String, Counter>,
+    folders: Tree<Text>,
+    unknown: Unknown,
+}
+
+/// The later version has more defaults, in another order, and another credit.
+fn board(is_later: bool) -> impl Fn(&mut Edit<'_, Board>) -> Result<(), EditError> {
+    move |board| {
+        board.folders().push(None)?;
+        if is_later {
+            board.title().set("Untitled").and(board.tags().add("new"))?;
+            board.owners().at("bob").add(1)?;
+        }
+        let columns = if is_later { &["todo", "doing", "done"][..] } else { &["todo", "done"] };
+        columns.iter().try_for_each(|name| board.columns().push()?.push(name))?;
+        board.about().push("Hi there").and(board.tags().add("old"))?;
+        board.owners().at("ann").add(1).and(board.credit().add(if is_later { 200 } else { 100 }))
+    }
+}
+
+#[test]
+fn typed_defaults_of_two_versions_count_once_whoever_edits_first() {
+    for has_edited in [false, true] {
+        let [mut old, mut new] = [(); 2].map(|()| Durable::<Board, _>::in_memory());
+        assert_eq!((old.initialize(board(false)), new.initialize(board(true))), (Ok(true), Ok(true)));
+        let edit = |it: &mut Edit<'_, Board>| {
+            it.credit().add(-30).and(it.columns().at(0)?.push("!")).and(it.about().insert(2, ","))?;
+            it.tags().remove("old").and(it.owners().remove("ann"))
+        };
+        old.edit(edit).unwrap();
+        if has_edited {
+            new.edit(|it| it.columns().at(2)?.push("?")).unwrap();
+        }
+        sync(&mut old, &mut new).unwrap();
+        let columns: Vec<String> = new.columns.iter().map(Text::to_string).collect();
+        assert_eq!(columns, ["todo!", "doing", if has_edited { "done?" } else { "done" }]);
+        assert!([70, 170].contains(&new.credit.value()) && new.credit.value() == old.credit.value());
+        assert_eq!((new.about.to_string(), new.title.value().cloned()), ("Hi, there".into(), Some("Untitled".into())));
+        assert_eq!(
+            (new.tags.iter().collect::<Vec<_>>(), new.owners.len(), new.folders.len()),
+            (vec![&"new".to_owned()], 1, 1)
+        );
+    }
+}
+
+#[test]
+fn defaults_are_stored_with_the_first_edit_and_not_before() {
+    let mut docs = [(); 2].map(|()| Doc::in_memory());
+    docs[0].initialize(|root| root.set(json!({"title": "Untitled"}))).unwrap();
+    assert!(docs[0].edit(|root| root.key("n").index(3).map(drop)).is_err());
+    let [a, b] = &mut docs;
+    sync(a, b).unwrap();
+    assert_eq!(
+        (a.to_value(), b.to_value(), a.state().context().is_empty()),
+        (json!({"title": "Untitled"}), json!(null), true)
+    );
+    set(a, "n", 1);
+    assert_eq!(merged(&mut docs), (json!({"title": "Untitled", "n": 1}), vec![]));
+}
+
+#[test]
+fn defaults_give_way_to_a_document_that_was_written_without_them_and_its_events_say_so() {
+    for has_edited in [false, true] {
+        let [mut created, mut opened] = [(); 2].map(|()| Doc::in_memory());
+        created.edit(|root| root.set(json!({"title": "Invoice", "lines": [{"id": 1}]}))).unwrap();
+        let (events, mut view) = (opened.subscribe(), opened.to_value());
+        opened
+            .initialize(|root| root.set(json!({"title": "Untitled", "lines": [{"id": 0}], "theme": "dark"})))
+            .unwrap();
+        let mut expected = json!({"title": "Invoice", "lines": [{"id": 1}], "theme": "dark"});
+        if has_edited {
+            set(&mut opened, "read", true);
+            expected["read"] = true.into();
+        }
+        sync(&mut created, &mut opened).unwrap();
+        assert!(events.try_iter().all(|event| event.apply_to(&mut view)));
+        assert_eq!((opened.to_value(), view, opened.all_conflicts()), (expected.clone(), expected, vec![]));
+    }
+}
+
+#[test]
+fn device_with_defaults_uploads_nothing_until_it_edits() {
+    let (mut node, mut environment) = (Node::default(), Environment::new(1));
+    let [mut writer, mut reader] = [0, 2].map(|version| environment.device(&crdt::Memory::default(), version));
+    writer.edit(|root| root.key("n").set(1)).unwrap();
+    node.sync(&mut writer);
+    let [uploaded, _] = node.sync(&mut reader).1;
+    assert_eq!((uploaded.len(), reader.unsent(), reader.status()), (1, 0, Status::Synced));
+    assert_eq!((&reader.to_value()["theme"], node.hub.json().key("theme")), (&json!("t9"), None));
+}

@@ -1,0 +1,207 @@
+//! Records that move between arrays and objects.
+
+use crdt::hub::{Author, Horizon, Hub};
+use crdt::prelude::*;
+use serde_json::{Value, json};
+
+use super::{Doc, merged, pair, path, set};
+
+fn board() -> [Doc; 2] {
+    let mut docs = pair(
+        json!({"todo": [{"id": 1, "tags": ["a", "b"], "kids": []}, {"id": 2, "kids": []}], "done": [], "later": []}),
+    );
+    docs[0]
+        .edit(|root| root.at(&path("todo.0"), |it| it.key("notes").set_text("call").and(it.key("votes").add(5))))
+        .unwrap();
+    merged(&mut docs);
+    docs
+}
+
+fn shift(doc: &mut Doc, from: &str, to: &str) {
+    doc.edit(|root| root.move_value(&path(from), &path(to))).unwrap();
+}
+
+/// Types into the first card, removes a tag and adds a vote.
+fn edit_card(doc: &mut Doc, place: &str) {
+    let edit = |card: &mut Edit<'_, Json>| {
+        card.key("notes").text().push(" the bank")?;
+        card.key("tags").array().remove(0).and(card.key("votes").add(1))
+    };
+    doc.edit(|root| root.at(&path(place), edit)).unwrap();
+}
+
+fn edited_card() -> Value {
+    json!({"id": 1, "tags": ["b"], "kids": [], "notes": "call the bank", "votes": 6})
+}
+
+#[test]
+fn concurrent_edits_follow_a_record_that_an_edit_or_a_set_moves() {
+    for (to, is_set) in
+        [("done.0", false), ("pinned", false), ("todo.#2.kids.0", false), ("done.0", true), ("pinned", true)]
+    {
+        let mut docs = board();
+        let mut whole = docs[0].to_value();
+        let card = whole["todo"].as_array_mut().unwrap().remove(0);
+        if to == "pinned" {
+            whole["pinned"] = card
+        } else {
+            whole["done"] = json!([card])
+        }
+        if is_set {
+            docs[0].edit(|root| root.set(whole)).unwrap()
+        } else {
+            shift(&mut docs[0], "todo.#1", to)
+        }
+        edit_card(&mut docs[1], "todo.0");
+        let (value, conflicts) = merged(&mut docs);
+        assert_eq!((docs[1].at(&path(to)).map(Json::to_value), conflicts), (Some(edited_card()), vec![]), "{to}");
+        assert_eq!(value["todo"].as_array().map(Vec::len), Some(1));
+        assert!(docs[1].at(&path(&format!("{to}.notes"))).unwrap().is_text());
+    }
+}
+
+#[test]
+fn later_steps_of_an_edit_see_the_record_at_its_new_place() {
+    let mut docs = board();
+    let edit = |root: &mut Edit<'_, Json>| {
+        root.move_value(&path("todo.0"), &path("done.0"))?;
+        root.at(&path("done.#1.notes"), |notes| notes.text().insert(2, "-"))?;
+        root.remove_at(&path("done.0.tags.1"))?;
+        root.move_value(&path("done.0"), &path("later.0"))
+    };
+    docs[0].edit(edit).unwrap();
+    assert_eq!(
+        merged(&mut docs).0["later"],
+        json!([{"id": 1, "tags": ["a"], "kids": [], "notes": "ca-ll", "votes": 5}])
+    );
+}
+
+#[test]
+fn record_that_is_moved_twice_is_in_one_place_and_the_other_can_be_restored() {
+    let mut docs = board();
+    shift(&mut docs[0], "todo.0", "done.0");
+    edit_card(&mut docs[0], "done.0");
+    shift(&mut docs[1], "todo.0", "later.0");
+    let (value, conflicts) = merged(&mut docs);
+    let (shown, lost) = if value["done"] == json!([]) { ("later", "done") } else { ("done", "later") };
+    assert_eq!((&value[shown], &value[lost], conflicts), (&json!([edited_card()]), &json!([]), vec!["move"]));
+    let conflict = docs[0].all_conflicts().remove(0);
+    assert_eq!(conflict.values, [format!("/{shown}"), format!("/{lost}")]);
+    docs[0].edit(|root| root.restore(&conflict.id)).unwrap();
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value[lost], &value[shown], conflicts), (&json!([edited_card()]), &json!([]), vec![]));
+}
+
+#[test]
+fn equal_moves_are_no_conflict() {
+    for to in ["done.0", "pinned"] {
+        let mut docs = board();
+        docs.iter_mut().for_each(|doc| shift(doc, "todo.0", to));
+        let expected = docs[0].to_value();
+        assert_eq!(merged(&mut docs), (expected, vec![]));
+    }
+}
+
+#[test]
+fn move_that_closes_a_cycle_or_takes_a_taken_member_is_undone() {
+    for [first, second] in [["todo.#2.kids.0", "todo.#1.kids.0"], ["pinned", "pinned"]] {
+        let mut docs = board();
+        shift(&mut docs[0], "todo.#1", first);
+        shift(&mut docs[1], "todo.#2", second);
+        let alone = docs.each_ref().map(|doc| doc.to_value());
+        let (value, conflicts) = merged(&mut docs);
+        assert!(alone.contains(&value) && conflicts == ["move"], "{value} {conflicts:?}");
+    }
+}
+
+#[test]
+fn record_that_is_removed_while_it_moves_is_a_conflict() {
+    let mut docs = board();
+    let card = docs[0].to_value()["todo"][0].clone();
+    shift(&mut docs[0], "todo.0", "done.0");
+    docs[1].edit(|root| root.remove_at(&path("todo.#1"))).unwrap();
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value["done"], conflicts), (&json!([]), vec!["removed-element"]));
+    assert_eq!(docs[0].all_conflicts()[0].values[1], card);
+}
+
+#[test]
+fn undo_moves_a_record_back_with_the_edits_of_others() {
+    let mut docs = board();
+    shift(&mut docs[0], "todo.0", "done.0");
+    merged(&mut docs);
+    edit_card(&mut docs[1], "done.0");
+    merged(&mut docs);
+    docs[0].undo().unwrap();
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value["todo"][0], &value["done"], conflicts), (&edited_card(), &json!([]), vec![]));
+    docs[0].redo().unwrap();
+    assert_eq!(merged(&mut docs).0["done"], json!([edited_card()]));
+}
+
+#[test]
+fn records_of_different_kinds_with_one_id_do_not_move() {
+    let mut docs = pair(json!({"users": [{"id": 1, "name": "Ann"}], "posts": []}));
+    docs[0].edit(|root| root.set(json!({"users": [], "posts": [{"id": 1, "title": "Hi"}]}))).unwrap();
+    set(&mut docs[1], "users.0.age", 30);
+    assert_eq!(merged(&mut docs), (json!({"users": [], "posts": [{"id": 1, "title": "Hi"}]}), vec!["removed-element"]));
+}
+
+#[test]
+fn impossible_move_changes_nothing() {
+    let [mut doc, _] = board();
+    let before = doc.to_value();
+    for (from, to) in [("todo", "todo.0.kids.0"), ("todo.#9", "done.0"), ("nothing", "done.0"), ("todo.0", "done.1")] {
+        assert!(doc.edit(|root| Ok(root.move_value(&path(from), &path(to)).is_err())).is_err(), "{from}");
+    }
+    assert_eq!(doc.to_value(), before);
+}
+
+#[test]
+fn moves_and_conflicts_leave_nothing_behind_the_horizon() {
+    let size_after = |rounds: u32| {
+        let (mut docs, mut hub, mut author) =
+            (pair(json!({"a": [{"id": 0, "n": "x"}], "b": []})), Hub::default(), Author::default());
+        for round in 1..=rounds {
+            shift(&mut docs[0], "a.0", "b.0");
+            shift(&mut docs[0], "b.0", "a.0");
+            docs[0].edit(|root| root.key("b").array().push()?.set(json!({"id": round}))).unwrap();
+            merged(&mut docs);
+            set(&mut docs[0], "b.0.n", round);
+            docs[1].edit(|root| root.remove_at(&path("b.0"))).unwrap();
+            assert_eq!(merged(&mut docs).1.len(), round as usize);
+        }
+        let snapshot = [&[0, 0][..], &docs[0].state().to_bytes()].concat();
+        hub.import(&snapshot).unwrap();
+        hub.compact_early(&mut author, 1, Horizon::Now, true).unwrap();
+        assert_eq!(hub.all_conflicts().len(), rounds as usize);
+        hub.compact(&mut author, 1, Horizon::Now).unwrap();
+        hub.rewrite_sequences(&mut author, 1).and(hub.compact(&mut author, 1, Horizon::Now)).unwrap();
+        assert_eq!((hub.json().to_value(), hub.all_conflicts()), (docs[0].to_value(), vec![]));
+        hub.export(&Default::default()).len()
+    };
+    let (few, many) = (size_after(20), size_after(60));
+    assert!(many < few + 100, "{few} and {many} bytes");
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Crdt)]
+struct Project {
+    boards: Map<u8, List<Json>>,
+    unknown: Unknown,
+}
+
+#[test]
+fn edits_follow_a_move_in_json_that_is_part_of_another_type() {
+    let [mut a, mut b] = [(); 2].map(|()| Durable::<Project, _>::in_memory());
+    let start = json!({"todo": [{"id": 1, "tags": ["a", "b"]}], "done": []});
+    a.edit(|it| (0..2).try_for_each(|key| it.boards().at(key).push()?.set(start.clone()))).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    for key in 0..2 {
+        a.edit(|it| it.boards().at(key).at(0)?.move_value(&path("todo.0"), &path("done.0"))).unwrap();
+        b.edit(|it| it.boards().at(key).at(0)?.at(&path("todo.0.tags.0"), |tag| tag.set(key))).unwrap();
+    }
+    sync(&mut a, &mut b).unwrap();
+    for (key, boards) in a.boards.iter() {
+        assert_eq!(boards.get(0).unwrap().to_value(), json!({"todo": [], "done": [{"id": 1, "tags": [key, "b"]}]}));
+    }
+}
