@@ -110,7 +110,7 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
     pub(crate) fn dot(&self, range: Range, rank: Option<u64>, hash: u64) -> Dot<A> {
         const RANK_SHIFT: u32 = 44;
         let offset = xxh3_64_with_seed(&hash.to_le_bytes(), self.path) % FIRST_DEFAULT;
-        let ranked = |rank: u64| (rank << RANK_SHIFT | offset % (1 << RANK_SHIFT)) % FIRST_DEFAULT;
+        let ranked = |rank: u64| ((rank << RANK_SHIFT) | (offset % (1 << RANK_SHIFT))) % FIRST_DEFAULT;
         Dot::new(self.actor.clone(), range as u64 * FIRST_DEFAULT + rank.map_or(offset, ranked))
     }
 

@@ -165,7 +165,8 @@ fn shows<S: StoreBytes>(change: &Delta<S>, stored: &State<S>) -> bool {
     !change.touched().is_bottom() || !change.context().intersection(stored.context()).is_empty()
 }
 
-#[cfg(all(test, feature = "json"))]
+#[cfg(test)]
+#[cfg(feature = "json")]
 mod tests {
     use causal::ActorId;
     use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 //! netsplits.
 
 #[path = "../../../crdt/tests/all/no_edit_lost/model.rs"]
-#[expect(dead_code, reason = "the tests of `crdt` use the rest")]
+#[allow(dead_code, reason = "the tests of `crdt` use the rest")]
 mod model;
 
 use crdt::hub::Status;
@@ -110,7 +110,7 @@ impl World for Nodes {
 
 #[test]
 fn every_edit_through_a_cluster_shows_or_was_replaced_or_is_listed() {
-    let run = |seed| {
+    let run = |seed: u64| {
         let mut random = fastrand::Rng::with_seed(!seed);
         let phones = (0..PHONES).map(|writer| phone(Memory::default(), writer + 1, &mut random)).collect();
         let mut nodes = Nodes { cluster: Cluster::new(&[0; 3], 1), phones, random };

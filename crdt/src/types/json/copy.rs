@@ -13,6 +13,8 @@ use crate::types::json::creations::creations;
 use crate::types::json::notes::Kind;
 use crate::{DotStore as _, Edit, Error};
 
+type Anchors<A> = [Option<Dot<A>>; 2];
+
 /// The facts about a value's dots that a copy needs.
 pub(super) struct Layout<A> {
     /// The dots of the notes that stay at their places.
@@ -22,7 +24,7 @@ pub(super) struct Layout<A> {
     /// The ids of elements, also of removed ones.
     pub(super) ids: CausalContext<A>,
     /// The length and the anchors of each span, by its first dot.
-    spans: BTreeMap<Dot<A>, (u64, [Option<Dot<A>>; 2])>,
+    spans: BTreeMap<Dot<A>, (u64, Anchors<A>)>,
     /// The last counter of each creation, by its first dot.
     creations: BTreeMap<Dot<A>, u64>,
     /// The number of boxes inside each other.

@@ -236,7 +236,7 @@ impl<A: Actor> Json<A> {
     }
 
     /// Visits each record that shows inside, with its id and its address.
-    fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut dyn FnMut(Value, &[Link<A>], &'j Self)) {
+    fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut impl FnMut(Value, &[Link<A>], &'j Self)) {
         for (link, inner, _) in self.places().filter(|(link, ..)| self.segment_of(link).is_some()) {
             address.push(link);
             inner.id().into_iter().for_each(|id| visit(id, address, inner));

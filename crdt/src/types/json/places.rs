@@ -8,6 +8,10 @@ use crate::types::json::Json;
 use crate::types::json::align::ID_NAMES;
 use crate::{Edit, Error, PathSegment};
 
+/// A callback that gets a place with its address, and whether it is an element that was removed.
+type Visit<'v, 'j, A> = dyn FnMut(&[Link<A>], &'j Json<A>, bool) + 'v;
+type Change<'c, A> = dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<(), Error<A>> + 'c;
+
 impl<A: Actor> Json<A> {
     /// Iterates over the places directly inside, whether or not they show, by ascending link. Each comes with whether it is
     /// an element that was removed. Places that hold only tombstones and resets are left out.
@@ -30,16 +34,11 @@ impl<A: Actor> Json<A> {
     }
 
     /// Visits this place and all inside it, by ascending address.
-    pub(super) fn each_place<'j>(&'j self, visit: &mut dyn FnMut(&[Link<A>], &'j Self, bool)) {
+    pub(super) fn each_place<'j>(&'j self, visit: &mut Visit<'_, 'j, A>) {
         self.visit_places(&mut Vec::new(), false, visit);
     }
 
-    fn visit_places<'j>(
-        &'j self,
-        address: &mut Address<A>,
-        is_removed: bool,
-        visit: &mut dyn FnMut(&[Link<A>], &'j Self, bool),
-    ) {
+    fn visit_places<'j>(&'j self, address: &mut Address<A>, is_removed: bool, visit: &mut Visit<'_, 'j, A>) {
         visit(address, self, is_removed);
         for (link, inner, is_removed) in self.places() {
             address.push(link);
@@ -75,11 +74,7 @@ impl<A: Actor> Json<A> {
 
 impl<A: Actor> Edit<'_, Json<A>> {
     /// Runs a change at an address. It creates nothing on its way.
-    pub(super) fn at_address(
-        &mut self,
-        address: &[Link<A>],
-        change: &mut dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<(), Error<A>>,
-    ) -> Result<(), Error<A>> {
+    pub(super) fn at_address(&mut self, address: &[Link<A>], change: &mut Change<'_, A>) -> Result<(), Error<A>> {
         match address {
             [] => change(self),
             [Link::Key(key), rest @ ..] => self.members().at(key).at_address(rest, change),

@@ -176,7 +176,7 @@ impl<A: Actor> DotStore for Json<A> {
         // A conflict may depend on the notes of its resolution, so those stay as long as it does.
         let has_conflict =
             self.note_kinds().filter(is_kept).any(|(_, kind)| matches!(kind, Kind::Listed | Kind::Overruled));
-        let garbage = self.note_kinds().filter(|note| !is_kept(note) && !(has_conflict && note.1 == Kind::Resolved));
+        let garbage = self.note_kinds().filter(|note| !(is_kept(note) || (has_conflict && note.1 == Kind::Resolved)));
         garbage.for_each(|(dot, _)| visit(&dot.actor, run_of(dot, 1)));
         if kept.any(|(_, kind)| kind.stays()) {
             return;

@@ -123,10 +123,10 @@ fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<
 }
 
 /// Returns the index that `PICK n` chooses among so many values.
-fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Reply> {
+fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Refused> {
     let number = usize::try_from(arguments.integer(3)?).ok().filter(|number| (1..=count).contains(number));
     let why = || Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"));
-    number.map(|number| number - 1).ok_or_else(why)
+    Ok(number.ok_or_else(why)? - 1)
 }
 
 /// The reply of `DOT.RESOLVE`: no context, and one value left.

@@ -1,6 +1,5 @@
 //! The commands that read documents.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,13 +7,12 @@ use crdt::{AwMap, Json};
 use replica::{Answer, ByteString, Keys, Operation, Read};
 use serde_json::Value;
 
-use crate::cold;
 use crate::command::data::json::format::{Format, nested};
 use crate::command::data::json::meter::{Meter, value_bytes};
-use crate::command::data::json::path::{Path, text_of};
+use crate::command::data::json::path::Path;
 use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, resp3_len, type_of};
 use crate::command::limits::check_name;
-use crate::command::requests::{read_then, request_with};
+use crate::command::requests::request_with;
 use crate::command::spec::{
     ALL_BUT_LAST, Command, KeySpec, ONE_KEY, OnCoordinator, READ, on_connection, on_keys, read_on_coordinator,
 };
