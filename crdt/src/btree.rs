@@ -6,6 +6,11 @@
 use std::collections::BTreeMap;
 
 pub(crate) fn collect<K: Ord, V>(entries: impl Iterator<Item = (K, V)>) -> BTreeMap<K, V> {
+    if cfg!(crdt_small_code) {
+        let mut map = BTreeMap::new();
+        entries.for_each(|(key, value)| drop(map.insert(key, value)));
+        return map;
+    }
     // `from_iter` sorts in a vector, and reuses this one.
     let entries: Vec<(K, V)> = entries.collect();
     BTreeMap::from_iter(entries)

@@ -260,7 +260,7 @@ impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
             {
                 few.push((key, value));
                 few.extend(entries);
-                return SmallMap::Many(BTreeMap::from_iter(std::mem::take(few)));
+                return SmallMap::Many(crate::btree::collect(std::mem::take(few).into_iter()));
             }
             map.insert(key, value);
         }

@@ -3,7 +3,7 @@
 import { type Change, valueAt } from "./changes.js";
 import type { Document, Peer } from "./document.js";
 import type { Json } from "./engine.js";
-import type { Path } from "./paths.js";
+import type { AnyPath } from "./paths.js";
 
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
@@ -92,7 +92,7 @@ export class Binding {
 
   constructor(
     private readonly document: Document,
-    private readonly path: Path,
+    private readonly path: AnyPath,
     private readonly editor: Editor,
     private readonly options: BindingOptions,
   ) {
@@ -162,8 +162,10 @@ export class Binding {
   }
 
   #follow(change: Change): void {
-    if (!change.path.every((key, depth) => key === this.path[depth])) return;
+    if (!change.path.every((key, depth) => key === this.path[depth] || typeof this.path[depth] === "object")) return;
     const isOwn = change.origin === this;
+    // A change names a record by its index, so it may be another record's.
+    if (!isOwn && this.path.some((key) => typeof key === "object")) return this.refresh();
     if (change.kind !== "text" || change.path.length < this.path.length || (isOwn && this.#doing !== "edit")) return this.refresh();
     if (isOwn || this.#isStale) return;
     const splice = { index: change.index, removed: change.removed.length, inserted: change.inserted };

@@ -1,5 +1,5 @@
 import type { Json } from "./engine.js";
-import type { Path } from "./paths.js";
+import type { AnyPath, ById, Path } from "./paths.js";
 
 /**
  * A change to one place, with its new values. Changes apply in order. `isLocal` is false for those of another tab, and `origin`
@@ -38,9 +38,16 @@ export function applyChanges<T>(value: T, changes: readonly Change[]): T {
   return changes.reduce((value, change) => applyAt(value, change, 0), value as Json) as T;
 }
 
+const ID_NAMES = ["id", "_id", "uuid", "key"];
+
+function idOf(record: unknown): unknown {
+  return ID_NAMES.map((name) => valueAt(record, [name])).find((id) => id !== undefined);
+}
+
 /** Returns the part of a value at a path. */
-export function valueAt(value: unknown, path: Path): unknown {
-  const step = (place: unknown, key: string | number): unknown => {
+export function valueAt(value: unknown, path: AnyPath): unknown {
+  const step = (place: unknown, key: string | number | ById): unknown => {
+    if (typeof key === "object") return Array.isArray(place) ? place.find((record) => idOf(record) === key.id) : undefined;
     const fits = typeof place === "object" && place !== null && Array.isArray(place) === (typeof key === "number");
     return fits && Object.hasOwn(place, key) ? (place as Record<string, unknown>)[key] : undefined;
   };

@@ -11,7 +11,7 @@ export interface ById {
 }
 
 /** A path in which an element may be named by its id. */
-type AnyPath = readonly (string | number | ById)[];
+export type AnyPath = readonly (string | number | ById)[];
 
 /** The paths into a `T`. They are checked to a depth of six, which ends a recursive type. */
 export type PathOf<T, Depth extends 0[] = []> = Json extends T

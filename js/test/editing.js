@@ -7,6 +7,7 @@ import { setTimeout } from "node:timers/promises";
 import { Client, applyChanges, inMemory } from "dotted-client";
 
 import { difference } from "../dist/binding.js";
+import { valueAt } from "../dist/changes.js";
 
 const clients = [];
 after(() => Promise.all(clients.map((client) => client.close())));
@@ -204,6 +205,8 @@ test("a card moves to another column by its id, and keeps what is typed in it me
   await assert.rejects(ann.edit((draft) => draft.set(["todo", { id: 9 }, "n"], 1)), /no record with the id 9/);
   await assert.rejects(ann.edit((draft) => draft.moveTo(["done"], ["done", 0, "inner"])), /into itself/);
   await assert.rejects(ann.edit((draft) => draft.moveTo(["todo", 0], ["done", 0, "notes", 0])), /expected array/);
+  await assert.rejects(ann.edit((draft) => draft.moveTo(["todo", 0], ["done", 0, "id", "x", "y"])), /expected object/);
+  assert.equal(valueAt(ann.snapshot, ["done", { id: 2 }, "notes"]), "Do call the bank");
 });
 
 test("an edit of a removed element is a conflict, which a device restores or dismisses", async () => {

@@ -166,8 +166,26 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
             && from_counter(&stored.dots(), first.counter).minus(&own).of(&self.actor).is_some()
         {
             self.losers.union(&own);
+            let yielded = self.yielded(&first);
+            self.markers.extend((!self.has_seen(&yielded)).then_some(yielded));
         }
+        self.keep_removed(&names, stored[0]);
         self.values(names, stored).intersection(&own)
+    }
+
+    /// Returns the marker that says that a default, given by its first dot, has given way to that of another version.
+    fn yielded(&self, first: &Dot<A>) -> Dot<A> {
+        self.dot(Range::Contents, None, first.counter)
+    }
+
+    /// If an edit has removed a default with these names, removes the one that another version has stored meanwhile.
+    pub(crate) fn keep_removed<S: StoreBytes<Actor = A>>(&mut self, names: &[(Dot<A>, Dot<A>)], stored: Option<&S>) {
+        let (Some((_, first)), Some(stored), None) = (names.first(), stored, &self.legacy) else { return };
+        let live = stored.dots();
+        let is_gone = self.has_seen(first) && !names.iter().any(|(_, name)| live.contains(name));
+        if is_gone && !self.has_seen(&self.yielded(first)) {
+            self.losers.extend(from_counter(&live, FIRST_DEFAULT).dots().filter(|dot| dot.actor == first.actor));
+        }
     }
 
     /// Visits the dots of a value that has these names for them. Returns the stored names that have twins.

@@ -37,6 +37,10 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         &mut self.replica.findings
     }
 
+    pub(crate) fn has_defaults(&self) -> bool {
+        self.defaults.is_some()
+    }
+
     pub(crate) fn drop_defaults(&mut self) -> bool {
         self.defaults.take().is_some_and(|defaults| defaults.shown.is_some())
     }

@@ -293,13 +293,13 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// [unsent](Self::unsent) edit until a node confirms it, and then the status is [`Status::Deleted`].
     ///
     /// It removes the document that this device has synced with, and not one that was created under the key since. A copy
-    /// that has edits and has never synced is a document of its own, so nothing else is removed with it.
+    /// that has edits or defaults and has never synced is a document of its own, so nothing else is removed with it.
     ///
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn delete(&mut self) -> Result<(), DeviceError> {
         let Note { is_deleted, mut lives, .. } = self.note.clone();
-        if lives.is_empty() && self.has_edits() {
+        if lives.is_empty() && (self.has_edits() || self.durable.has_defaults()) {
             lives.insert(UNSENT_LIFE.to_vec());
         }
         self.clear(Note { is_deleted, is_deleting: !is_deleted, lives, ..Note::default() })

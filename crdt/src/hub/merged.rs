@@ -192,6 +192,9 @@ impl<C: Synced> Merged<C> {
     }
 
     fn take(&mut self, step: Step<ActorId>, delta: &Delta<C>) {
+        if let Step::Change(change) = &step {
+            self.replica.findings.change_ms = Some(change.head().at_ms);
+        }
         self.replica.take_checked(delta);
         self.history.record(step);
     }

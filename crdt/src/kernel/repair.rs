@@ -32,6 +32,8 @@ pub struct Merge<'m, A> {
     pub(crate) is_named: bool,
     /// Whether the dots that it removes were all removed by replicas that had only its own context.
     pub(crate) is_exact: bool,
+    /// At a node: the time of the change that holds the delta.
+    pub(crate) change_ms: Option<u64>,
     live: &'m dyn Fn() -> CausalContext<A>,
     gone: OnceCell<CausalContext<A>>,
 }
@@ -88,6 +90,8 @@ pub struct Findings<A> {
     /// For each move: the dots that were at its destination.
     pub(crate) displaced: Vec<(Dot<A>, CausalContext<A>)>,
     pub(crate) versions: Vec<Version<A>>,
+    /// See [`Merge::change_ms`]. It holds for the next delta alone.
+    pub(crate) change_ms: Option<u64>,
 }
 
 impl<A: Actor> Default for Findings<A> {
@@ -98,6 +102,7 @@ impl<A: Actor> Default for Findings<A> {
             unseen: Vec::new(),
             displaced: Vec::new(),
             versions: Vec::new(),
+            change_ms: None,
         }
     }
 }
@@ -120,7 +125,8 @@ impl<A: Actor> Findings<A> {
         [is_named, is_exact]: [bool; 2],
     ) {
         let (own, live) = (state.context(), &|| store.dots());
-        state.observe(store, &Merge { own, theirs, is_named, is_exact, live, gone: OnceCell::new() }, self);
+        let change_ms = self.change_ms.take();
+        state.observe(store, &Merge { own, theirs, is_named, is_exact, change_ms, live, gone: OnceCell::new() }, self);
     }
 
     /// Follows a rebase, which has given the replica's own edits new dots.

@@ -17,6 +17,7 @@ mod notes;
 mod observe;
 mod places;
 mod store;
+mod undo;
 mod words;
 
 use std::cmp::Reverse;

@@ -69,6 +69,17 @@ impl<K, S> AwMap<K, S> {
         &self.entries
     }
 
+    /// Returns the dots of the packed entries.
+    #[cfg(feature = "json")]
+    pub(crate) fn packed_dots(&self) -> causal::CausalContext<S::Actor>
+    where
+        S: DotStore,
+    {
+        let mut dots = causal::CausalContext::new();
+        self.packed().into_iter().flat_map(|it| it.iter()).for_each(|(_, store)| dots.union(&store.dots()));
+        dots
+    }
+
     /// In a delta: keeps only the entries with these keys.
     pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool)
     where

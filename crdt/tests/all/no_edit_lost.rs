@@ -75,7 +75,7 @@ impl World for Peers {
 
     fn edit(&mut self, writer: usize, step: &Step) {
         match (step, &mut self.all[writer].0) {
-            (Step::Undo, peer) => drop(peer.undo().unwrap()),
+            (Step::Undo, peer) => _ = peer.undo().unwrap(),
             (_, peer) => peer.edit(|root| step.apply(root)).unwrap(),
         }
     }
@@ -145,7 +145,7 @@ impl World for Devices {
     fn edit(&mut self, writer: usize, step: &Step) {
         let now_ms = self.now_ms();
         match (step, self.all.get_mut(writer)) {
-            (Step::Undo, Some((device, _))) => drop(device.undo().unwrap()),
+            (Step::Undo, Some((device, _))) => _ = device.undo().unwrap(),
             (_, Some((device, _))) => device.edit(|root| step.apply(root)).unwrap(),
             (_, None) => {
                 let part = self.node.hub.edit(&mut self.node.author, now_ms, |root| step.apply(root)).unwrap();

@@ -37,10 +37,19 @@ fn require(place: &mut Edit<'_, Json>, wanted: &str) -> Result<(), String> {
     }
 }
 
+/// Refuses a destination whose path leads through a value of another type.
+fn require_way(path: &[PathSegment], place: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    let Some((first, rest)) = path.split_first() else { return Ok(()) };
+    require(place, if matches!(first, PathSegment::Name(_)) { "object" } else { "array" })?;
+    if rest.is_empty() {
+        return Ok(());
+    }
+    place.at(std::slice::from_ref(first), |inner| Ok(require_way(rest, inner)))?
+}
+
 fn move_to(from: &[PathSegment], to: &[PathSegment], root: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
-    if let Some((last, parent)) = to.split_last() {
-        let wanted = if matches!(last, PathSegment::Name(_)) { "object" } else { "array" };
-        root.at(parent, |parent| Ok(require(parent, wanted)))??;
+    if to.len() <= MAX_DEPTH.into() {
+        require_way(to, root)?;
     }
     root.move_value(from, to).map_err(|why| match why {
         EditError::TooDeep => {

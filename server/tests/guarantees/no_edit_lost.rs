@@ -68,7 +68,7 @@ impl World for Nodes {
 
     fn edit(&mut self, writer: usize, step: &Step) {
         let (node, command) = match (writer.checked_sub(PHONES), step) {
-            (None, Step::Undo) => return drop(self.phones[writer].device.undo().unwrap()),
+            (None, Step::Undo) => return self.phones[writer].device.undo().map(drop).unwrap(),
             (None, _) => return self.phones[writer].device.edit(|root| step.apply(root)).unwrap(),
             (Some(node), Step::Set(path, value)) => (node, format!("JSON.SET k {} {}", text_of(path), word(value))),
             (Some(node), Step::Resolve(id, choice)) => {

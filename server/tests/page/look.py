@@ -58,6 +58,12 @@ with sync_playwright() as playwright:
     page.locator("#keys button", has_text="binary").click()
     page.locator(".sibling", has_text="tea").get_by_role("button", name="keep this one").click()
     expect(page.locator(".sibling")).to_have_count(0)
+    page.locator("#keys button", has_text="bills").click()
+    expect(page.locator("#key")).to_contain_text("$ has an element that was removed while it was edited")
+    assert page.locator("#key b").count() == 0, "a value became a part of the page"
+    keep(page, "conflict")
+    page.locator(".sibling", has_text="gas").get_by_role("button", name="restore").click()
+    expect(page.locator(".sibling")).to_have_count(0)
     page.locator("#keys button", has_text="brief").click()
     expect(page.locator("#key")).to_contain_text("expires in")
     page.get_by_role("button", name="delete").click()

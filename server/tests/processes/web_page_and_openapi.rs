@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use crate::device_sync::{TIMEOUT, open, until, url};
 use crate::support::{Process, in_memory, stdout_of};
 
 #[test]
@@ -19,6 +20,16 @@ fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
     }
     client.run("SET brief v EX 3000");
     client.run("XADD visits * event signed-in");
+    client.call(&["JSON.SET", "bills", "$", r#"[{"to":"<b>gas</b>"},{"to":"rent"}]"#]);
+    let storage = tempfile::tempdir().unwrap();
+    let (device, bills) = open(storage.path(), client::Options::new([url(&node)]), "bills");
+    bills.wait_synced(TIMEOUT).unwrap();
+    device.set_online(false);
+    until(|| bills.status() == client::Status::Offline);
+    bills.edit(|all| all.index(0)?.key("paid").set(true)).unwrap();
+    client.run("JSON.DEL bills $[0]");
+    device.set_online(true);
+    bills.wait_synced(TIMEOUT).unwrap();
     let page = format!("http://{}/", client.info("http_address"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/look.py");
     stdout_of(&Command::new("python3").args([script, &page]).output().expect("python3 runs"));
@@ -26,6 +37,7 @@ fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
     assert_eq!(client.run("HGET profile city"), "Bergen");
     assert_eq!(client.run("HVALS binary"), "tea");
     assert_eq!(client.run("EXISTS brief"), "0");
+    until(|| bills.value() == client::json!([{"to": "<b>gas</b>", "paid": true}, {"to": "rent"}]));
 }
 
 #[test]

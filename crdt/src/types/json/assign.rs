@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use causal::Actor;
+use causal::{Actor, Hlc};
 use serde_json::{Map, Value};
 
 use crate::kernel::renaming::{after, push_pair};
@@ -176,6 +176,14 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         let Some(note) = self.new_note(Kind::Guessed)? else { return Ok(()) };
         old.notes(&[Kind::Guessed]).into_iter().for_each(|(dot, _)| self.remove_note(dot));
         self.put_note(&Note { dots: old.edits_among(&old.dots()), ..note })
+    }
+
+    /// Moves the edit's time past the guesses at this place. A node tells by the time whether an edit has seen them, and a
+    /// clock does not follow one that is far ahead.
+    pub(super) fn pass_guesses(&mut self) {
+        for (_, note) in self.base.into_iter().flat_map(|place| place.notes(&[Kind::Guessed])) {
+            self.session.at = self.session.at.max(Hlc(note.at.0.saturating_add(1)));
+        }
     }
 
     fn assign_members(

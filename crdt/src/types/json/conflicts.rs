@@ -3,7 +3,7 @@
 use causal::{Actor, CausalContext, Dot};
 use serde_json::{Value, json};
 
-use crate::kernel::renaming::{FIRST_DEFAULT, from_counter};
+use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};
 use crate::kernel::repair::{Address, Link, Version};
 use crate::types::json::follow::Moves;
 use crate::types::json::notes::{Kind, Note};
@@ -30,8 +30,7 @@ use crate::{DotStore as _, Edit, Error, PathSegment};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Conflict {
-    /// The name by which it is [resolved](Edit::resolve). It is the same at all replicas, and changes with the values that do
-    /// not show.
+    /// The name by which it is [resolved](Edit::resolve). It is the same at all replicas, and changes with its values.
     pub id: String,
     /// The cause.
     pub kind: ConflictKind,
@@ -101,13 +100,13 @@ pub(super) struct Found<'j, A: Actor> {
 }
 
 impl<A: Actor> Found<'_, A> {
-    fn id(&self) -> String {
+    fn id(&self, derivation: Option<Derivation<A>>) -> String {
         let link = |link: &Link<A>| match link {
             Link::Key(key) => align::hash(&key.as_str().into()),
-            Link::Item(id) => id.counter,
+            Link::Item(id) => derivation.map_or(id.counter, |it| (it.key)(id)),
         };
         let moves = self.listed.iter().filter(|_| self.kind == ConflictKind::Move).map(|it| it.note.key);
-        let parts = self.address.iter().map(link).chain(self.values[1..].iter().map(align::hash)).chain(moves);
+        let parts = self.address.iter().map(link).chain(self.values.iter().map(align::hash)).chain(moves);
         format!("{:016x}", parts.fold(self.kind as u64, align::mix))
     }
 }
@@ -180,13 +179,13 @@ impl<A: Actor> Json<A> {
         A: 'static,
     {
         let moves = std::cell::OnceCell::new();
-        let (seen, derivation) = (CausalContext::new(), crate::kernel::renaming::Derivation::of_actor_type());
+        let (seen, derivation) = (CausalContext::new(), Derivation::of_actor_type());
         let pointer = |address: &[Link<A>]| {
             let segment = |it: &PathSegment| format!("/{}", it.to_string().replace('~', "~0").replace('/', "~1"));
             Value::from(self.path_of(address).map(|path| path.iter().map(segment).collect::<String>()))
         };
         let describe = |found: Found<'_, A>| {
-            let (id, mut values) = (found.id(), found.values);
+            let (id, mut values) = (found.id(derivation), found.values);
             if let (ConflictKind::Move, [lost], Some(derivation)) = (found.kind, &found.listed[..], derivation) {
                 let wanted = moves.get_or_init(|| Moves::of(self, &seen, derivation)).wanted_by(&lost.note.id);
                 let wanted = wanted.map(|(address, is_array)| match (&address[..], is_array) {
@@ -249,6 +248,7 @@ impl<A: Actor> Json<A> {
         self.each_place(&mut |_, place, _| {
             let counter = place.fields.increments.store();
             edits = edits.minus(&counter.into_iter().flat_map(|it| it.resets()).cloned().collect());
+            edits = edits.minus(&place.fields.object.store().map(|map| map.packed_dots()).unwrap_or_default());
         });
         edits
     }
@@ -270,13 +270,18 @@ impl<A: Actor> Json<A> {
         notes.iter().filter(is_open).map(|(_, note)| note.clone()).collect()
     }
 
+    /// Returns whether all edits of a listed value have been replaced.
+    pub(super) fn has_replaced(&self, listed: &Note<A>) -> bool {
+        !listed.dots.is_empty() && listed.dots.intersection(&self.dots()).is_empty()
+    }
+
     /// Returns the different values that notes list here, unless their edits have all been replaced.
     fn listed_values(&self) -> Vec<Listed<A>> {
         let mut all = Vec::<Listed<A>>::new();
         for note in self.unresolved(Kind::Listed) {
             let Ok(Value::Array(parts)) = serde_json::from_slice(&note.bytes) else { continue };
             let Ok([value, texts]) = <[Value; 2]>::try_from(parts) else { continue };
-            if !note.dots.is_empty() && note.dots.intersection(&self.dots()).is_empty() {
+            if self.has_replaced(&note) {
                 continue;
             }
             match all.iter_mut().find(|known| known.value == value) {
@@ -296,7 +301,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// [`Error::OutOfRange`] if it has fewer values, or a move's destination is gone. Those of [`Self::set`].
     pub fn resolve(&mut self, id: &str, choice: usize) -> Result<bool, Error<A>> {
         let root = self.contents();
-        let Some(found) = root.find_conflicts(true).into_iter().find(|it| it.id() == id) else { return Ok(false) };
+        let Some(found) = root.find_conflicts(true).into_iter().find(|it| it.id(self.session.derivation) == id) else {
+            return Ok(false);
+        };
         let len = if found.kind == ConflictKind::Move { 2 } else { found.values.len() };
         if choice >= len {
             return Err(Error::OutOfRange { index: choice, len });
@@ -339,7 +346,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 let moves = self.session.derivation.map(|derivation| Moves::of(root, &seen, derivation));
                 let wanted = moves.and_then(|moves| moves.wanted_by(&listed?.note.id));
                 let shows = |(target, is_array): &(Address<A>, bool)| {
-                    root.path_of(&target[..target.len() - usize::from(!is_array)]).is_some()
+                    let parent = target.len().checked_sub(usize::from(!is_array));
+                    parent.is_some_and(|len| root.path_of(&target[..len]).is_some())
                 };
                 let (target, is_array) = wanted.filter(shows).ok_or(Error::OutOfRange { index: 1, len: 1 })?;
                 let len = root.place_at(&target).map_or(0, |array| array.elements().count());

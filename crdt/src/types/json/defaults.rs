@@ -18,7 +18,11 @@ impl<A: ActorBytes> Json<A> {
             // Of several default atoms one shows, so only counters need the rule for two versions.
             let twins = match self.fields.atoms.is_empty() {
                 true => walk.leaf(self, stored),
-                false => walk.values(held(self).dots().zip(names).collect(), stored),
+                false => {
+                    let names: Vec<_> = held(self).dots().zip(names).collect();
+                    walk.keep_removed(&names, stored[0].filter(|it| !it.is_object() && !it.is_array()));
+                    walk.values(names, stored)
+                }
             };
             let text = stored[0].and_then(|it| it.fields.text.store()).filter(|_| !twins.is_empty());
             return text.into_iter().for_each(|text| walk.follow(&text.characters().anchored_on(&twins)));

@@ -179,6 +179,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     pub(super) fn members(&mut self) -> Edit<'_, AwMap<String, Json<A>>> {
+        self.pass_guesses();
         self.field(|it| &it.fields.object, |it| &mut it.fields.object).into_inside()
     }
 

@@ -4,7 +4,7 @@
 //! from the edit's and the move's, so it counts once however many replicas make it. If a value was moved twice, the copy
 //! of the earlier move follows the later one in the same way.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
@@ -50,6 +50,14 @@ pub(super) struct Moves<'j, A: Actor> {
     all: Vec<Move<A>>,
     /// The destination of each, and its note.
     arrivals: BTreeMap<Dot<A>, (Address<A>, Note<A>)>,
+}
+
+/// A move of a part of an edit.
+pub(super) struct Relocation<A> {
+    /// The address of that part within the edit.
+    pub(super) source: Address<A>,
+    pub(super) target: Address<A>,
+    pub(super) renaming: Renaming<A>,
 }
 
 fn overlaps<A: Actor>(one: &Dots<A>, other: &Dots<A>) -> bool {
@@ -215,14 +223,22 @@ impl<'j, A: Actor> Moves<'j, A> {
         Some((way, now.unwrap_or(address)))
     }
 
-    /// Copies the edits at one source to the destination of its move. Those of an inner source go first.
+    /// Copies the edits at sources to the destinations of their moves. Those of an inner source go first. One step takes as
+    /// many as have nothing to do with each other.
     fn take_edits_along(&self, root: &mut Edit<'_, Json<A>>, findings: &mut Findings<A>) -> Result<bool, Error<A>> {
+        let mut changed = BTreeSet::<&[Link<A>]>::new();
         let pending = self.all.iter().map(|it| (it, self.pending(it, findings))).filter(|(_, dots)| !dots.is_empty());
         let order = |it: &Move<A>| (usize::MAX - it.source.len(), it.rank());
         for (it, cargo) in
             crate::btree::collect(pending.enumerate().map(|(at, it)| ((order(it.0), at), it))).into_values()
         {
             let Some((way, _)) = self.way(it, findings) else { continue };
+            let Some(target) = self.destination(it) else { continue };
+            let resets = self.resets_of_removal(it, &cargo, findings);
+            let is_apart = way.is_empty() && !is_nested(&changed, &it.source) && !is_nested(&changed, target);
+            if !changed.is_empty() && (!is_apart || resets.is_some()) {
+                break;
+            }
             if let Some(end) = way.iter().position(|next| next.note.id == it.note.id && next.source == it.source) {
                 let latest =
                     way[..=end].iter().filter(|it| !self.pending(it, findings).is_empty()).max_by_key(|it| it.rank());
@@ -230,15 +246,19 @@ impl<'j, A: Actor> Moves<'j, A> {
                 let cargo = self.state.place_at(&now).map(Json::cargo).unwrap_or_default();
                 return self.send_back(root, latest.unwrap_or(&it), (now, &cargo, None), findings).map(|()| true);
             }
-            if let Some(resets) = self.resets_of_removal(it, &cargo, findings) {
+            if let Some(resets) = resets {
                 return root.erase(&self.state.part(&resets)).map(|()| true);
             }
             if self.has_room(it, way.is_empty()) {
                 let note = Note::new(Kind::Followed, it.note.id.clone(), Hlc(0), it.note.key);
-                return self.carry(root, (it, note), &cargo, findings).map(|()| true);
+                self.carry(root, (it, note), &cargo, findings)?;
+                changed.extend([&it.source[..], target]);
+                if !way.is_empty() {
+                    break;
+                }
             }
         }
-        Ok(false)
+        Ok(!changed.is_empty())
     }
 
     /// Returns the resets of counters that the removal of a whole value has left at its source. They do not follow, because
@@ -419,6 +439,23 @@ impl<'j, A: Actor> Moves<'j, A> {
         Ok(!live.is_empty() || !whole.is_empty())
     }
 
+    /// Returns the innermost move by another actor that has taken along some of what an edit has added at an address. The edit
+    /// that has written a value itself does not follow it.
+    pub(super) fn next_of(&self, address: &[Link<A>], added: &Json<A>, own: &A) -> Option<Relocation<A>> {
+        self.all.iter().rev().filter(|it| it.note.id.actor != *own).find_map(|it| {
+            let (source, target) = match it.source.strip_prefix(address) {
+                Some(inner) => (inner, self.destination(it)?.clone()),
+                None if address.starts_with(&it.source) => (&[][..], self.image(address, it)?),
+                None => return None,
+            };
+            let part = added.place_at(source)?;
+            let is_edit_inside = address.len() > it.source.len() || part.fields.atoms.is_empty();
+            let has_followed = !part.is_bottom() && (it.has_vacated || overlaps(&it.carried, &part.dots()));
+            let relocation = || Relocation { source: source.to_vec(), target, renaming: self.renaming(it) };
+            (is_edit_inside && has_followed).then(relocation)
+        })
+    }
+
     /// Returns where a move has put its value, as the later moves of the places around have changed that: a member, or an array.
     pub(super) fn wanted_by(&self, id: &Dot<A>) -> Option<(Address<A>, bool)> {
         let arrival = &self.arrivals.get(id)?.0;
@@ -429,6 +466,12 @@ impl<'j, A: Actor> Moves<'j, A> {
         }
         Some((address, is_array))
     }
+}
+
+/// Returns whether an address is one of some, or lies inside or around one.
+fn is_nested<A: Actor>(others: &BTreeSet<&[Link<A>]>, address: &[Link<A>]) -> bool {
+    let is_around = others.range::<&[Link<A>], _>(address..).next().is_some_and(|other| other.starts_with(address));
+    is_around || (0..address.len()).any(|len| others.contains(&address[..len]))
 }
 
 /// Returns the array of an element. A member is its own container.

@@ -7,17 +7,14 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use causal::{Actor, CausalContext, Hlc};
+use causal::{Actor, Hlc};
 use serde_json::{Map, Value};
 
-use crate::kernel::renaming::{Renaming, old_side, push_pair};
 use crate::kernel::repair::{Address, Link};
-use crate::kernel::twins::held;
-use crate::kernel::undo::Renames;
-use crate::types::json::copy::{Copy, Layout};
+use crate::types::json::copy::Copy;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::{Json, align};
-use crate::{Counter, DotStore, Edit, Error, PathSegment};
+use crate::{DotStore, Edit, Error, PathSegment};
 
 /// A value that has left its place.
 pub(super) enum Departure<A: Actor> {
@@ -156,85 +153,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let moves = crate::btree::collect(plan.moves.into_iter());
         moves.into_iter().rev().map(|(address, key)| Ok((key, self.depart(&address)?))).collect()
     }
-
-    /// Reverts an edit that has moved values. Each goes back by another move, so that others' edits follow it.
-    pub(super) fn revert_moves(
-        &mut self,
-        [added, removed]: [&Json<A>; 2],
-        renames: &mut Renames<A>,
-        revert: impl FnOnce(&mut Self, [&Json<A>; 2], &mut Renames<A>) -> Result<(), Error<A>>,
-    ) -> Result<(), Error<A>> {
-        let (mut moves, mut arrivals) = (Vec::new(), BTreeMap::new());
-        added.each_place(&mut |address, place, _| {
-            moves.extend(place.notes(&[Kind::Moved]).into_iter().map(|(_, note)| (address.to_vec(), note)));
-            arrivals.extend(place.notes(&[Kind::Arrived]).into_iter().map(|(_, note)| (note.id, address.to_vec())));
-        });
-        let (Some(base), Some(derivation), false) = (self.base, self.session.derivation, moves.is_empty()) else {
-            return revert(self, [added, removed], renames);
-        };
-        // A part whose copy has been removed since stays removed.
-        let (live, mut restored, mut ways_back) = (base.dots(), removed.dots(), Vec::new());
-        // Counters and notes are not written again. They follow the move back, as the edits of others do.
-        let (mut following, mut runs, mut reverted) = (CausalContext::new(), Vec::new(), held(added));
-        removed.each_place(&mut |_, place, _| {
-            following.union(&place.fields.increments.dots());
-            runs.extend(place.fields.increments.store().into_iter().flat_map(Counter::runs));
-        });
-        for (source, note) in moves {
-            let (renaming, mut pairs) = (Renaming::new(&note.pairs, Some((derivation, note.key))), Vec::new());
-            let counted = note.dots.intersection(&following);
-            (restored, reverted) = (restored.minus(&counted), reverted.minus(&renaming.dots(&counted)));
-            for dot in note.dots.minus(&counted).dots() {
-                match Some(renames.latest(&renaming.dot(&dot))).filter(|copy| live.contains(copy)) {
-                    Some(copy) => pairs.push((copy, dot)),
-                    None => restored = restored.minus(&[dot].into_iter().collect()),
-                }
-            }
-            match arrivals.get(&note.id).filter(|_| !pairs.is_empty()) {
-                Some(target) => ways_back.push((source, target, note, pairs)),
-                None => restored = restored.minus(&removed.element_dots(&source)),
-            }
-        }
-        let keeps_edits = std::mem::replace(&mut renames.is_undo, false);
-        reverted.union(&Layout::of(added).ids);
-        revert(self, [&added.part(&reverted), &removed.part(&restored)], renames)?;
-        renames.is_undo = keeps_edits;
-        let names = renames.with_pending();
-        for (source, target, forth, copies) in ways_back {
-            let Some(mut back) = self.new_note(Kind::Moved)? else { continue };
-            (back.at, back.len) = (back.at.max(Hlc(forth.at.0.saturating_add(1))), 1);
-            let arrival = Note { kind: Kind::Arrived, ..back.clone() };
-            back.dots.extend(copies.iter().map(|(copy, _)| copy.clone()));
-            // A tombstone or the id of an element gets its old name back.
-            let renaming = Renaming::new(&forth.pairs, Some((derivation, forth.key)));
-            let listed = renaming.pairs(&old_side(&forth.pairs).minus(&following));
-            let inverse: Vec<_> = listed.into_iter().map(|(old, len, new)| (new, len, old)).collect();
-            let ids = Layout::of(removed).ids;
-            let there_and_back = Renaming::new(&[], Some((derivation, forth.key ^ back.key)));
-            for (tally, run) in runs.iter().filter(|(tally, _)| forth.dots.contains(tally)) {
-                debug_assert!(renaming.listed(tally).is_none(), "a tally has a derived name");
-                renames.add(run.clone(), 1, there_and_back.dot(run));
-            }
-            back.other.extend(copies.iter().filter(|(_, old)| ids.contains(old)).map(|(copy, _)| copy.clone()));
-            let copies = copies.into_iter().filter(|(_, old)| !ids.contains(old));
-            let copies = crate::btree::collect(copies.map(|(copy, old)| (copy, names.latest(&old))));
-            let rest = old_side(&inverse).minus(&copies.keys().cloned().collect());
-            back.pairs = Renaming::new(&inverse, None).pairs(&rest);
-            copies.into_iter().for_each(|(copy, new)| push_pair(&mut back.pairs, copy, 1, new));
-            self.at_address(target, &mut |place| place.put_note(&back))?;
-            self.at_address(&source, &mut |place| place.put_note(&arrival))?;
-        }
-        Ok(())
-    }
 }
 
 impl<A: Actor> Json<A> {
-    /// Returns the dots by which the element at an address is in its array.
-    fn element_dots(&self, address: &[Link<A>]) -> CausalContext<A> {
-        let [array @ .., Link::Item(id)] = address else { return CausalContext::new() };
-        self.place_at(array).map(|array| array.fields.array.or_empty().dots_of_element(id)).unwrap_or_default()
-    }
-
     /// Visits each record that shows inside, with its id and its address.
     fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut impl FnMut(Value, &[Link<A>], &'j Self)) {
         for (link, inner, _) in self.places().filter(|(link, ..)| self.segment_of(link).is_some()) {
@@ -254,12 +175,10 @@ fn each_record<'v>(value: &'v Value, visit: &mut dyn FnMut(&'v Value, &'v Map<St
     }
 }
 
-/// Returns whether two records with equal ids are of one kind. Different kinds may each count their ids from 1.
+/// Returns whether two records with equal ids are one: most members are equal. Different kinds may each count their ids from 1.
 fn is_alike<A: Actor>(old: &Json<A>, new: &Map<String, Value>) -> bool {
-    let shared = old.members().filter(|(key, _)| new.contains_key(*key)).count();
     let equal = old.members().filter(|(key, member)| new.get(*key).is_some_and(|it| member.equals(it))).count();
-    let counts = [old.members().count(), new.len()];
-    counts == [shared; 2] || 2 * equal > counts[0].min(counts[1])
+    2 * equal > old.members().count().min(new.len())
 }
 
 /// Records by the text of their ids.

@@ -149,8 +149,9 @@ impl<'o, A: Actor> Observer<'o, A> {
                 continue;
             }
             if note.kind == Kind::Guessed {
-                // An edit that has seen the guess has a later time.
-                let is_earlier = self.merge.is_named && (Hlc(1)..note.at).contains(&theirs.latest());
+                // An edit that has seen the guess has a later time. An undo restores old timestamps, so its change's counts too.
+                let is_earlier = self.merge.change_ms.is_some_and(|change_ms| change_ms <= note.at.millis())
+                    && (Hlc(1)..note.at).contains(&theirs.latest());
                 if is_earlier && theirs.note_kinds().next().is_none() {
                     let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
                     if !edits.is_empty() {

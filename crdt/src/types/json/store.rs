@@ -149,12 +149,16 @@ impl<A: Actor> DotStore for Json<A> {
     fn repair(&self, Repair { seen, findings, session }: &mut Repair<'_, A>) -> Option<Self> {
         let (derivation, mut delta) = (session.derivation?, Self::default());
         let step = |root: &mut Edit<'_, Self>| {
+            // A second version of a place is compared with the first, so it waits for the next step.
+            let mut listed = std::collections::BTreeSet::new();
             for version in &findings.versions {
-                if root.list_version(version)? {
-                    return Ok(true);
+                if !listed.contains(&version.address) && root.list_version(version)? {
+                    listed.insert(&version.address);
                 }
             }
-            Ok(root.repair_words()? || Moves::of(self, seen, derivation).repair(root, findings)?)
+            Ok(!listed.is_empty()
+                || root.repair_words()?
+                || Moves::of(self, seen, derivation).repair(root, findings)?)
         };
         // A failure ends the search, and fails the edit.
         let is_made = Edit { base: Some(self), delta: &mut delta, session, depth: 0 }.or_fail_all(step);
@@ -165,8 +169,10 @@ impl<A: Actor> DotStore for Json<A> {
     /// source and the destination of a move keep their tombstones, on which edits that follow it may be anchored.
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
         let Fields { atoms, increments, text, array, object } = &self.fields;
+        let mut replaced = self.notes(&[Kind::Listed]);
+        replaced.retain(|(_, note)| self.has_replaced(note));
         let is_kept = |(dot, kind): &(&Dot<A>, Kind)| {
-            let is_conflict = matches!(kind, Kind::Listed | Kind::Overruled);
+            let is_conflict = matches!(kind, Kind::Listed | Kind::Overruled) && replaced.iter().all(|it| it.0 != *dot);
             !cut.seen.contains(dot) || cut.keep >= if is_conflict { Keep::Conflicts } else { Keep::ConflictsAndMoves }
         };
         let mut kept = self.note_kinds().filter(is_kept).peekable();
@@ -208,7 +214,7 @@ impl<A: Actor> DotStore for Json<A> {
         if std::mem::replace(&mut renames.is_in_json, true) {
             return Self::revert_place(place, step, renames);
         }
-        let outcome = place.revert_moves(step, renames, Self::revert_place);
+        let outcome = place.revert_moves(step, renames);
         renames.is_in_json = false;
         outcome
     }
@@ -217,7 +223,11 @@ impl<A: Actor> DotStore for Json<A> {
 impl<A: Actor> Json<A> {
     /// A restored creation gets its last atom after its contents. A container that holds others' edits stays, and a record
     /// stays whole.
-    fn revert_place(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+    pub(super) fn revert_place(
+        place: &mut Edit<'_, Self>,
+        step: [&Self; 2],
+        renames: &mut Renames<A>,
+    ) -> Result<(), Error<A>> {
         let is_new_record = place.depth > 0 && !step[0].fields.atoms.is_empty() && step[0].id().is_some();
         if renames.is_undo && is_new_record && step[1].is_bottom() && place.has_edits_of_others(step[0]) {
             return Ok(());

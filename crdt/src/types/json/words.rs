@@ -31,9 +31,38 @@ fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() && !has_no_spaces
 }
 
+/// Returns whether a character belongs to the one before it: an accent, a variation selector, a skin tone or a joiner.
+fn is_modifier(character: char) -> bool {
+    matches!(u32::from(character), 0x300..=0x36f | 0x200d | 0x20e3 | 0xfe00..=0xfe0f | 0x1_f3fb..=0x1_f3ff | 0xe_0020..=0xe_007f)
+}
+
+/// Returns whether the character at an index is in the same word as the one before it. A number includes its separators, as
+/// in 1,000.50, 12:30 or 2026-12-30.
+fn continues_word(text: &[char], index: usize) -> bool {
+    let is_digit = |at: Option<usize>| at.and_then(|at| text.get(at)).is_some_and(|it| it.is_numeric());
+    let is_separator = |at: usize| ".,:/-'".contains(text[at]) && is_digit(at.checked_sub(1)) && is_digit(Some(at + 1));
+    let is_flag = |character: char| (0x1_f1e6..=0x1_f1ff).contains(&u32::from(character));
+    let (before, next) = (text[index - 1], text[index]);
+    ((is_in_word(before) || is_modifier(before)) && is_in_word(next))
+        || is_separator(index - 1)
+        || is_separator(index)
+        || is_modifier(next)
+        || before == '\u{200d}'
+        || (is_flag(before) && is_flag(next))
+}
+
+fn words_of(text: &[char]) -> Vec<&[char]> {
+    let (mut words, mut start) = (Vec::new(), 0);
+    for end in (1..=text.len()).filter(|end| *end == text.len() || !continues_word(text, *end)) {
+        words.push(&text[start..end]);
+        start = end;
+    }
+    words
+}
+
 /// Returns the ranges of an old text to replace, each with its range in the new one, ascending.
 fn differences(old: &[char], new: &[char]) -> Vec<(Range<usize>, Range<usize>)> {
-    let words = [old, new].map(|text| Vec::from_iter(text.chunk_by(|one, next| is_in_word(*one) && is_in_word(*next))));
+    let words = [old, new].map(words_of);
     let hash = |word: &&[char]| word.iter().fold(0, |sum, it| align::mix(sum, u32::from(*it).into()));
     let hashes = words.each_ref().map(|words| Vec::from_iter(words.iter().map(hash)));
     let starts = words.map(|words| {

@@ -104,3 +104,17 @@ fn device_with_defaults_uploads_nothing_until_it_edits() {
     assert_eq!((uploaded.len(), reader.unsent(), reader.status()), (1, 0, Status::Synced));
     assert_eq!((&reader.to_value()["theme"], node.hub.json().key("theme")), (&json!("t9"), None));
 }
+
+#[test]
+fn removed_default_stays_removed_beside_another_value_of_a_later_version() {
+    for values in [["one", "two"], ["two", "one"]] {
+        let mut docs = values.map(|hint| {
+            let mut doc = Doc::in_memory();
+            doc.initialize(|root| root.set(json!({"hint": hint, "n": 0}))).unwrap();
+            doc
+        });
+        docs[0].edit(|root| root.remove("hint")).unwrap();
+        set(&mut docs[1], "n", 1);
+        assert_eq!(merged(&mut docs), (json!({"n": 1}), vec![]));
+    }
+}

@@ -205,3 +205,46 @@ fn edits_follow_a_move_in_json_that_is_part_of_another_type() {
         assert_eq!(boards.get(0).unwrap().to_value(), json!({"todo": [], "done": [{"id": 1, "tags": [key, "b"]}]}));
     }
 }
+
+#[test]
+fn record_with_the_id_and_the_members_of_another_kind_does_not_get_its_edits() {
+    let mut docs = pair(json!({"users": [{"id": 1, "name": "Ann"}], "teams": []}));
+    docs[0].edit(|root| root.set(json!({"users": [], "teams": [{"id": 1, "name": "Sales"}]}))).unwrap();
+    set(&mut docs[1], "users.0.email", "ann@example.com");
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value["teams"], conflicts), (&json!([{"id": 1, "name": "Sales"}]), vec!["removed-element"]));
+}
+
+#[test]
+fn undo_finds_edits_in_a_record_that_another_has_moved() {
+    for (is_concurrent, to) in [(true, "done.0"), (false, "done.0"), (true, "pinned"), (false, "pinned")] {
+        let mut docs = board();
+        set(&mut docs[1], "title", "mine");
+        let card = docs[1].to_value()["todo"][0].clone();
+        edit_card(&mut docs[1], "todo.0");
+        if !is_concurrent {
+            merged(&mut docs);
+        }
+        shift(&mut docs[0], "todo.0", to);
+        merged(&mut docs);
+        shift(&mut docs[0], to, "later.0");
+        merged(&mut docs);
+        assert!(docs[1].undo().unwrap());
+        let (value, conflicts) = merged(&mut docs);
+        assert_eq!((&value["later"][0], &value["title"], conflicts), (&card, &json!("mine"), vec![]), "{to}");
+        assert!(docs[1].redo().unwrap());
+        assert_eq!(merged(&mut docs).0["later"][0], edited_card());
+    }
+}
+
+#[test]
+fn repair_of_many_records_takes_few_steps() {
+    let cards = Value::from_iter((0..200).map(|id| json!({"id": id, "title": "card"})));
+    for after in [json!({"todo": [], "done": cards}), json!({"todo": [], "done": []})] {
+        let [mut a, mut b] = [1, 2].map(|id| crdt::Replica::<Json>::new(causal::Minter::once(ActorId(id))));
+        b.apply(&a.edit(|root| root.set(json!({"todo": cards, "done": []}))).unwrap()).unwrap();
+        let _ = b.edit(|root| (0..200).try_for_each(|at| root.key("todo").index(at)?.key("n").set(1))).unwrap();
+        b.apply(&a.edit(|root| root.set(after)).unwrap()).unwrap();
+        assert_eq!(b.repair(0).unwrap().len(), 1);
+    }
+}

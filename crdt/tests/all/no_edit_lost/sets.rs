@@ -193,3 +193,41 @@ fn typed_list_lists_edits_of_removed_elements_until_they_are_resolved() {
     sync(&mut a, &mut b).unwrap();
     assert_eq!((b.iter().map(Counter::value).collect::<Vec<_>>(), b.conflicts().count()), (vec![7], 0));
 }
+
+#[test]
+fn sets_of_a_text_do_not_mix_numbers_or_emoji() {
+    for [old, one, other] in [["10.50", "12.50", "10.75"], ["1,000", "2,000", "1,500"], ["🇩🇪", "🇩🇰", "🇸🇪"]]
+    {
+        let sentence = |word: &str| format!("the answer is {word} for now");
+        let mut docs = pair(json!({}));
+        docs[0].edit(|root| root.key("t").set_text(&sentence(old))).unwrap();
+        merged(&mut docs);
+        set(&mut docs[0], "t", sentence(one));
+        set(&mut docs[1], "t", sentence(other));
+        let (value, conflicts) = merged(&mut docs);
+        assert!([one, other].map(sentence).contains(&value["t"].as_str().unwrap().to_owned()), "{value}");
+        assert_eq!(conflicts, ["text"]);
+        // A resolution does not erase what its author has not seen.
+        let id = docs[0].all_conflicts().remove(0).id;
+        docs[0].edit(|root| root.key("t").text().insert(0, "URGENT ")).unwrap();
+        assert!(!docs[0].edit(|root| root.restore(&id)).unwrap());
+    }
+}
+
+#[test]
+fn equal_conflicts_in_the_records_of_two_writers_have_different_ids() {
+    let [mut a, mut b] = pair(json!([]));
+    let mut c = Doc::in_memory();
+    sync(&mut a, &mut c).unwrap();
+    for doc in [&mut b, &mut c] {
+        doc.edit(|root| root.array().push()?.set(json!({"n": 0}))).unwrap();
+        sync(&mut a, doc).unwrap();
+    }
+    sync(&mut a, &mut b).unwrap();
+    let mut docs = [a, b];
+    for (doc, n) in docs.iter_mut().zip(1..) {
+        doc.edit(|root| (0..2).try_for_each(|at| root.index(at)?.key("n").set(n))).unwrap();
+    }
+    assert_eq!(merged(&mut docs).1, ["siblings"; 2]);
+    assert_ne!(docs[0].all_conflicts()[0].id, docs[0].all_conflicts()[1].id);
+}
