@@ -23,7 +23,7 @@ export interface Peer {
 
 /** An edit that does not show as it was written, because of a concurrent one. */
 export interface Conflict {
-  /** The name by which it is resolved. It is the same on all devices and nodes, and changes with the values that do not show. */
+  /** The name by which it is resolved. It is the same on all devices and nodes, and changes with the values. */
   id: string;
   kind: "siblings" | "removed-member" | "removed-element" | "text" | "record" | "move";
   /** The place. For a removed element it is that of its array. */

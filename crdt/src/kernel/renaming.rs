@@ -29,6 +29,7 @@ pub(crate) struct Derivation<A> {
     /// Combines an actor with a key by XOR, so that two keys in a row equal their XOR.
     actor: fn(&A, u64) -> A,
     /// Returns the key of a move.
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
     pub(crate) key: fn(&Dot<A>) -> u64,
 }
 

@@ -77,7 +77,6 @@ impl<A: Actor> Version<A> {
         Self(crate::btree::collect(wanted.map(|(actor, head)| (actor.clone(), *head))))
     }
 
-    #[cfg(feature = "hub")]
     pub(crate) fn actors(&self) -> impl Iterator<Item = &A> {
         self.0.keys()
     }

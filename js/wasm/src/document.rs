@@ -130,7 +130,11 @@ impl Document {
         match operation {
             "edit" => {
                 argument[1].as_str().into_iter().for_each(|group| _ = device.in_group(group));
-                device.try_edit(|root| edit(&argument[0], root))?;
+                // A step that fails the whole edit has a message that names the step.
+                let mut refusal = None;
+                let outcome =
+                    device.try_edit(|root| edit(&argument[0], root).inspect_err(|why| refusal = Some(why.to_string())));
+                refusal.map_or(outcome, |why| Err(why.into()))?;
             }
             "poll" => return self.poll(blobs),
             "get" => match device.at(&path(argument)?).map(Json::to_value) {

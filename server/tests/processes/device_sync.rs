@@ -152,7 +152,11 @@ fn initial_values_lose_against_edits_and_a_new_cluster_gets_the_document_again()
         document.wait_synced(TIMEOUT).unwrap();
         (client, document)
     };
-    drop(start("laptop", &node));
+    let (client, document) = start("laptop", &node);
+    assert_eq!(node.client().run("EXISTS k"), "0", "defaults are stored with the first edit");
+    document.edit(|doc| doc.key("title").set(0)).unwrap();
+    document.wait_synced(TIMEOUT).unwrap();
+    drop((client, document));
     node.client().run("JSON.SET k $.title 1");
     assert_eq!(start("phone", &node).1.value(), json!({"title": 1, "columns": ["todo"]}));
     let empty = in_memory(&HTTP);

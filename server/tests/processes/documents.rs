@@ -162,7 +162,7 @@ fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
     until_synced(&[&a, &b, &c]);
     let script = r#"
         JSON.GET d => {"l":[1,1],"n":3,"who":"bob"}
-        DOT.GET d => context nil siblings value "bob" path $.who value "ann" path $.who
+        DOT.GET d => context nil siblings value "bob" path $.who value "ann" path $.who conflicts id ..
         DOT.GET d PATH $.n => context nil siblings value 3 path $.n
         DOT.CONFLICTS 0 COUNT 1000 => 0 d
         DOT.RESOLVE d PICK 3 PATH $.who => ERR PICK takes a number from 1 to 2..
