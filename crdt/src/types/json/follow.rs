@@ -192,6 +192,10 @@ impl<'j, A: Actor> Moves<'j, A> {
     /// Returns the dots at a source that must follow its move.
     fn pending(&self, it: &Move<A>, findings: &Findings<A>) -> Dots<A> {
         let mut unseen = Dots::new();
+        // If an element has come back and left again, all replicas take the same way.
+        if !it.has_vacated && self.at(&it.source).iter().any(|later| later.has_vacated) {
+            return unseen;
+        }
         // A value that has made way for another takes along what was there before that one arrived.
         let is_displaced =
             |(id, dots): &&(Dot<A>, Dots<A>)| it.note.other.contains(id) && overlaps(dots, &it.note.dots);
@@ -388,10 +392,25 @@ impl<'j, A: Actor> Moves<'j, A> {
         Ok(copy.dots)
     }
 
+    /// Returns the copies of edits that have followed a move, while another replica has sent them after a later move of the
+    /// value from the same place.
+    fn second_copies(&self) -> Dots<A> {
+        let mut copies = Dots::new();
+        for earlier in &self.all {
+            let is_later = |it: &&Move<A>| it.rank() > earlier.rank() && !overlaps(&it.note.dots, &earlier.note.dots);
+            for later in self.at(&earlier.source).iter().filter(is_later) {
+                let twice = earlier.carried.intersection(&later.carried).minus(&earlier.note.dots);
+                copies.union(&self.renaming(earlier).dots(&twice.minus(&later.note.dots)));
+            }
+        }
+        copies
+    }
+
     /// Removes the copies of the dots that were removed while they were copied. A value that was removed whole keeps its
     /// contents, so it is a conflict.
     fn remove(&self, root: &mut Edit<'_, Json<A>>, findings: &Findings<A>) -> Result<bool, Error<A>> {
-        let mut removed = findings.removed.clone();
+        let mut removed = self.second_copies();
+        removed.union(&findings.removed);
         if removed.is_empty() {
             return Ok(false);
         }

@@ -105,14 +105,13 @@ impl<'o, A: Actor> Observer<'o, A> {
             self.findings.is_due |= note.kind.stays();
             match note.kind {
                 Kind::Moved | Kind::Followed => {
-                    let removed = dead(&note.dots);
-                    self.note_removed(&if removed.is_empty() { removed } else { removed.minus(self.carried(0)) });
+                    self.note_unless_moved(dead(&note.dots));
                     // If this replica has never had the value, what it has there belongs to an earlier one.
                     if note.len > 0 && !note.dots.intersection(own).is_empty() && !self.holds_other_value(ours, note) {
                         self.findings.unseen.push((note.id.clone(), live().minus(&note.dots)));
                     }
                 }
-                Kind::Kept if dead(&note.other).is_empty() => self.note_removed(&dead(&note.dots)),
+                Kind::Kept if dead(&note.other).is_empty() => self.note_unless_moved(dead(&note.dots)),
                 Kind::Arrived if ours.shows() => self.findings.displaced.push((note.id.clone(), live().clone())),
                 Kind::Guessed if ours.shows() && !is_away && is_listed => {
                     let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
@@ -134,6 +133,13 @@ impl<'o, A: Actor> Observer<'o, A> {
         // A node may load changes before their causes.
         let is_back = ours.notes(&[Kind::Arrived]).iter().any(|(_, arrival)| arrival.at > moved.at);
         is_back || (matches!(self.address.last(), Some(Link::Key(_))) && stays(ours) && (has_other_id || arrivals > 1))
+    }
+
+    /// Notes dots that the state lacks as removed, except those that its own moves have taken.
+    fn note_unless_moved(&mut self, dots: CausalContext<A>) {
+        if !dots.is_empty() {
+            self.note_removed(&dots.minus(self.carried(0)));
+        }
     }
 
     fn note_removed(&mut self, dots: &CausalContext<A>) {

@@ -234,7 +234,10 @@ impl<A: Actor> Json<A> {
         }
         let [added, removed] = step.map(|it| &it.fields);
         let created = [Atom::Array, Atom::Text].map(|kind| creations(&removed.atoms, &kind));
-        let (mut opening, mut fields) = (removed.atoms.clone(), place.fields());
+        // A default that is restored is an edit, and so does not lose in silence against a concurrent one.
+        let as_edit = |atom: &Stamped<Atom>| Stamped { at: atom.at.max(INITIAL.next(0)), value: atom.value.clone() };
+        let mut opening: Atoms<A> = removed.atoms.iter().map(|(dot, atom)| (dot.clone(), as_edit(atom))).collect();
+        let mut fields = place.fields();
         opening.retain(|dot, _| created.iter().flatten().all(|creation| creation.last_atom != *dot));
         DotStore::revert(&mut fields.field(|it| &it.atoms, |it| &mut it.atoms), [&added.atoms, &opening], renames)?;
         let is_restored = !fields.delta.atoms.is_empty();
@@ -248,7 +251,7 @@ impl<A: Actor> Json<A> {
         place.revert_words(step, renames)?;
         let mut fields = place.fields();
         for (old, atom) in removed.atoms.iter().filter(|(dot, _)| is_restored && opening.get(dot).is_none()) {
-            renames.add(old.clone(), 1, fields.field(|it| &it.atoms, |it| &mut it.atoms).mint(|_| atom.clone())?);
+            renames.add(old.clone(), 1, fields.field(|it| &it.atoms, |it| &mut it.atoms).mint(|_| as_edit(atom))?);
         }
         place.revert_kept(step[0], renames)?;
         let is_container = |kind: &Atom| matches!(kind, Atom::Object | Atom::Array | Atom::Text);

@@ -417,6 +417,8 @@ impl Model {
             let records: Vec<u32> =
                 records.chain(listed.iter().filter(|_| is_name).map(|it| self.records[it])).collect();
             self.chosen.extend(records);
+            let ids = values.iter().filter_map(Value::as_u64).filter(|_| path.last() == Some(&"id".segment()));
+            self.chosen.extend(ids.map(|id| id as u32));
             self.rewritten.extend(listed);
             self.require(after.conflicts.iter().all(|(other, ..)| other != id), || "not resolved".into(), &after);
             self.resolved.insert(id.clone());
