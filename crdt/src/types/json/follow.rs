@@ -426,7 +426,8 @@ impl<'j, A: Actor> Moves<'j, A> {
                 copies.union(&self.renaming(it).dots(&it.carried.intersection(&news)));
             }
             reached.union(&copies);
-            for note in kept.iter().filter(|note| overlaps(&note.dots, &news) && !overlaps(&note.other, &reached)) {
+            let is_void = |note: &Note<A>| overlaps(&note.other, &reached) || overlaps(&note.other, &done);
+            for note in kept.iter().filter(|note| overlaps(&note.dots, &news) && !is_void(note)) {
                 let pairs = Renaming::new(&note.pairs, None).pairs(&note.dots.intersection(&news));
                 let width = note.len.clamp(1, 3) - 1;
                 copies.union(&collect(|visit| {
