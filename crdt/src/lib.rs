@@ -26,7 +26,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The examples of single types use [`Replica`] with names as actors, which is safe only in tests.
+//! The page of each type has an example of its merge rule, and lists its edits. The examples use [`Durable`], except
+//! those of plain lattices and of lower layers such as [`Replica`]. These use names as actors, which is safe only in tests.
 //!
 //! # Types
 //!

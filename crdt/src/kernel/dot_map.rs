@@ -15,6 +15,12 @@ use crate::{DotStore, Edit, Error};
 
 /// A map from keys to dot stores. A state has no empty entries. In a delta, an empty entry marks a key that was touched
 /// and has no live dots.
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `at(key)` | descends into the place under a key, whether or not it holds anything |
 #[derive(Clone, Debug)]
 pub struct DotMap<K, S> {
     entries: SmallMap<K, S>,

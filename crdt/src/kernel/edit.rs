@@ -9,7 +9,29 @@ use crate::{DotStore, Error};
 
 /// A handle to one place in an object during an edit. It sees the previous contents and this edit's changes so far.
 ///
-/// Each type's operations are methods of `Edit`: for example, `Edit<'_, AwSet<..>>` has `add` and `remove`.
+/// Each type's operations are methods of `Edit`: for example, `Edit<'_, AwSet<..>>` has `add` and `remove`. The page of
+/// each type in [`data`](crate::data) lists them under *Edits*, as those of [`Map`](crate::Map#edits),
+/// [`List`](crate::List#edits) and [`Text`](crate::Text#edits) do.
+///
+/// # Edits of every type
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `clear()` | removes everything at this place; concurrent writes survive |
+/// | `current()` | returns a copy of this place, including this edit's changes |
+/// | `actor()`, `now()` | return the actor and the timestamp of this edit |
+/// | `field(of, of_mut)` | descends into a field of a struct; a derived struct has an accessor for each instead |
+///
+/// # Edits for a type of your own
+///
+/// A [custom](crate::custom) type keeps its payloads in a [`causal::DotFun`], which has these edits.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `live()` | returns the live dots and their payloads |
+/// | `mint(payload)` | adds a dot, and keeps the others |
+/// | `replace(payload)` | adds a dot, and discards the others |
+/// | `discard(replaces)` | removes the live dots that a predicate selects |
 pub struct Edit<'e, S: DotStore> {
     pub(crate) base: Option<&'e S>,
     pub(crate) delta: &'e mut S,

@@ -39,23 +39,33 @@ use crate::{DotStore, Edit, Error};
 /// position, forwards or backwards, do not interleave. Elements are immutable: to replace one, remove it and insert
 /// another.
 ///
+/// ```
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Seq<char>, _>::in_memory());
+/// a.edit(|seq| seq.insert(0, ['a', 'c']))?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|seq| seq.insert(1, ['b']))?;
+/// b.edit(|seq| seq.remove(0..1))?;
+/// b.edit(|seq| seq.push('d'))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(a.iter().collect::<String>(), "bcd");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// A removed element leaves a tombstone, so that concurrent insertions next to it can be placed. Consecutive tombstones
 /// are stored as one span. Most can be [compacted](crate::Replica::compact).
 ///
-/// ```
-/// use causal::Minter;
-/// use crdt::{Replica, Seq};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Seq<&str, char>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|list| list.insert(0, "ad".chars()))?)?;
-/// let (bs, removal) = (a.edit(|list| list.insert(1, "bbb".chars()))?, b.edit(|list| list.remove(0..1))?);
-/// let cs = b.edit(|list| list.insert(0, "ccc".chars()))?;
-/// a.apply(&removal)?;
-/// a.apply(&cs)?;
-/// b.apply(&bs)?;
-/// assert_eq!(a.state(), b.state());
-/// assert!(a.iter().eq(&['c', 'c', 'c', 'b', 'b', 'b', 'd']));
-/// # Ok::<(), crdt::Error<&str>>(())
-/// ```
+/// To edit or move elements, use a [`List`](crate::List). For characters, use a [`Text`](crate::Text).
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `push(value)` | appends an element; O(log n) |
+/// | `insert(index, values)` | inserts elements before the one at `index`, or at the end; O(log n + elements) |
+/// | `remove(indexes)` | removes the elements in a range; O(log n + their spans) |
+/// | `values(indexes)` | returns the elements in a range, including this edit's changes; O(log n + elements) |
+/// | `len()`, `is_empty()` | count the elements, including this edit's changes |
 #[derive(Clone, Debug)]
 pub struct Seq<A, T> {
     order: Ordered<A, T>,

@@ -20,19 +20,35 @@ pub enum Unit {
     Utf8,
 }
 
-/// Replicated text: a sequence of characters. Indexes count Unicode scalar values, unless a [`Unit`] is given.
+/// Replicated text: a [`Seq`] of characters. Each stays between the neighbours it was typed between, and runs that are
+/// typed concurrently at one position do not interleave.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Replica, Text};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Text<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|text| text.insert(0, "Hello!"))?)?;
-/// let (world, there) = (a.edit(|text| text.insert(5, " World"))?, b.edit(|text| text.insert(5, " there"))?);
-/// a.apply(&there)?;
-/// b.apply(&world)?;
-/// assert_eq!((a.to_string(), b.to_string()), ("Hello World there!".into(), "Hello World there!".into()));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Text, _>::in_memory());
+/// a.edit(|text| text.push("Hello!"))?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|text| text.insert(5, " World"))?;
+/// b.edit(|text| text.insert(5, " there"))?;
+/// sync(&mut a, &mut b)?;
+/// let merged = a.to_string();
+/// assert!(merged == "Hello World there!" || merged == "Hello there World!");
+/// assert_eq!(b.to_string(), merged);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// Indexes count Unicode scalar values, unless a [`Unit`] is given.
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `push(text)` | appends text |
+/// | `insert(index, text)` | inserts text before the character at `index`, or at the end |
+/// | `remove(indexes)` | removes the characters in a range |
+/// | `splice(unit, range, text)` | replaces a range, given in any unit; O(log n + characters) amortised |
+/// | `slice(indexes)` | returns the characters in a range, including this edit's changes |
+/// | `len()`, `is_empty()` | count the characters, including this edit's changes |
 #[derive(Clone, Debug, PartialEq)]
 pub struct Text<A: Actor = ActorId> {
     characters: Seq<A, char>,

@@ -12,38 +12,35 @@ use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::{DotStore, Edit, Error};
 
-/// A heap-allocated store, created on first use. Use it for fields that are usually empty, and for recursive types.
+/// A heap-allocated store, created on first use, which merges as the type inside it. Use it for fields that are usually
+/// empty, and for recursive types.
+///
+/// ```
+/// use crdt::prelude::*;
+///
+/// #[derive(Clone, Debug, Default, PartialEq, Crdt)]
+/// struct Folder {
+///     opened: Counter,
+///     folders: Boxed<Map<String, Folder>>,
+///     unknown: Unknown,
+/// }
+///
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Folder, _>::in_memory());
+/// a.edit(|root| root.folders().inside().at("photos").opened().add(1))?;
+/// b.edit(|root| root.folders().inside().at("photos").opened().add(2))?;
+/// sync(&mut a, &mut b)?;
+/// let photos = a.folders.get().and_then(|folders| folders.get("photos"));
+/// assert_eq!(photos.map(|photos| photos.opened.value()), Some(3));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// Boxes nest up to [`MAX_DEPTH`](crate::MAX_DEPTH) deep; a deeper edit fails with [`Error::TooDeep`].
 ///
-/// ```
-/// use causal::{Actor, Minter};
-/// use crdt::{AwMap, Boxed, Counter, Edit, Error, Replica, dot_store};
+/// # Edits
 ///
-/// /// A folder: how often it was opened, and its folders.
-/// #[derive(Clone, Debug, PartialEq)]
-/// struct Folder<A: Actor> {
-///     opened: Boxed<Counter<A>>,
-///     folders: Boxed<AwMap<String, Folder<A>>>,
-/// }
-///
-/// impl<A: Actor> Default for Folder<A> {
-///     fn default() -> Self {
-///         Self { opened: Boxed::default(), folders: Boxed::default() }
-///     }
-/// }
-///
-/// dot_store!(Folder<A: Actor> by A { opened: Boxed<Counter<A>>, folders: Boxed<AwMap<String, Folder<A>>> });
-///
-/// let mut root = Replica::<Folder<&str>>::new(Minter::once("a"));
-/// let _ = root.edit(|root| {
-///     let mut folders = root.field(|root| &root.folders, |root| &mut root.folders);
-///     let mut folders = folders.inside();
-///     folders.at("photos").field(|it| &it.opened, |it| &mut it.opened).inside().add(1)
-/// })?;
-/// let photos = root.folders.get().and_then(|folders| folders.get("photos"));
-/// assert_eq!(photos.and_then(|photos| photos.opened.get()).map(Counter::value), Some(1));
-/// # Ok::<(), Error<&str>>(())
-/// ```
+/// | Method | Effect |
+/// |---|---|
+/// | `inside()` | descends into the inner store |
 #[derive(Clone, Debug)]
 pub struct Boxed<S> {
     store: Option<Box<S>>,

@@ -158,21 +158,26 @@ fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: Decimal) -> Result<
 
 /// A resettable counter: the exact sum of the increments that no visible reset has seen.
 ///
+/// ```
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Counter, _>::in_memory());
+/// a.edit(|count| count.add(5))?;
+/// sync(&mut a, &mut b)?;
+/// b.edit(|count| count.clear())?; // resets the 5 that it has seen
+/// a.edit(|count| count.add(1))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!((a.value(), b.value()), (1, 1));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// It keeps one live dot per actor, and one for each reset that other actors may not have seen yet. A reset holds one
 /// mark per actor. [`Tallies`] implements the rule. Removing a counter from a map resets it.
 ///
-/// ```
-/// use causal::Minter;
-/// use crdt::{Counter, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Counter<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|n| n.add(5))?)?;
-/// let reset = b.edit(|n| n.clear())?;                // has seen 5
-/// let one_more = a.edit(|n| n.add(1))?;              // concurrent with the reset
-/// a.apply(&reset)?;
-/// b.apply(&one_more)?;
-/// assert_eq!((a.value(), b.value()), (1, 1));
-/// # Ok::<(), crdt::Error<&str>>(())
-/// ```
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(amount)` | adds an `i64`, which may be negative |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counter<A = ActorId> {
     pub(super) live: Live<A>,
@@ -211,22 +216,28 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     }
 }
 
-/// A number that can be both set and incremented.
-///
-/// It reads as the last value set (by causality, then hybrid clock, then actor) plus the increments that no visible set
-/// or reset has seen. Setting 10 concurrently with adding 2 reads 12.
+/// A number that can be both set and incremented. It reads as the last value set (by causality, then hybrid clock, then
+/// actor) plus the increments that no visible set or reset has seen.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Num, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Num<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|n| n.add(5))?)?;
-/// let (set, added) = (a.edit(|n| n.set(10))?, b.edit(|n| n.add(2))?);
-/// a.apply(&added)?;
-/// b.apply(&set)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Num, _>::in_memory());
+/// a.edit(|number| number.add(5))?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|number| number.set(10))?;
+/// b.edit(|number| number.add(2))?; // the set has not seen this
+/// sync(&mut a, &mut b)?;
 /// assert_eq!((a.value(), b.value()), (Some(12), Some(12)));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `set(value)` | replaces the number with an `i64` |
+/// | `add(amount)` | adds an `i64`, which may be negative |
+/// | `value()` | returns the number, including this edit's changes |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Num<A = ActorId> {
     live: Live<A>,

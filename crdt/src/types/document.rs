@@ -38,24 +38,34 @@ scalar_from! {
 
 /// A dynamically typed value: a register, a counter, a set, a list, a text, or a map of documents.
 ///
+/// Use `Json` (feature `json`) for values of any shape, or a struct with `#[derive(Crdt)]` for a known shape.
+/// `Document` is still right for data that is stored as one. The edit `set_document` of `Json` converts it.
+///
 /// If concurrent writers use one place as different types, it keeps both. A removal removes what it has seen of every
 /// type.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Document, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Document<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|task| {
-///     task.map().at("title").register().write("paint the fence".into())?;
-///     task.map().at("tags").set().add("home")?;
-///     task.map().at("spent").map().at("hours").counter().add(2)
-/// })?)?;
-/// let more = b.edit(|task| task.map().at("spent").map().at("hours").counter().add(3))?;
-/// a.apply(&more)?;
-/// let hours = a.at("spent").and_then(|spent| spent.at("hours")).and_then(Document::counter);
-/// assert_eq!(hours.map(|hours| hours.value()), Some(5));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Document, _>::in_memory());
+/// a.edit(|task| task.map().at("hours").counter().add(2))?;
+/// b.edit(|task| task.map().at("hours").counter().add(3))?;
+/// sync(&mut a, &mut b)?;
+/// let hours = a.at("hours").and_then(Document::counter);
+/// assert_eq!(hours.map(Counter::value), Some(5));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `register()` | descends into the place as an [`MvRegister`] of scalars |
+/// | `counter()` | descends into it as a [`Counter`] |
+/// | `set()` | descends into it as an [`AwSet`] of scalars |
+/// | `list()` | descends into it as a [`Seq`] of scalars |
+/// | `text()` | descends into it as a [`Text`] |
+/// | `map()` | descends into it as an [`AwMap`] of documents |
+/// | `remove(key)` | removes a key from the map |
 #[derive(Clone, Debug, PartialEq)]
 #[deprecated(since = "0.4.0", note = "use `Json` or a derived struct; `Edit::set_document` converts a value")]
 pub struct Document<A: Actor = ActorId> {

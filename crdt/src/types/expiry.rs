@@ -19,23 +19,34 @@ pub enum Deadline {
 /// Among concurrent expiry times the latest wins, and [`Deadline::Never`] wins over all. Setting an expiry time
 /// replaces those it has seen, even later ones.
 ///
+/// ```
+/// use crdt::data::{Deadline, Expiring};
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Expiring<LwwRegister<u8>>, _>::in_memory());
+/// a.edit(|it| {
+///     it.value().write(7)?;
+///     it.expire(Deadline::At(1_000))
+/// })?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|it| it.expire(Deadline::At(500)))?;
+/// b.edit(|it| it.expire(Deadline::At(2_000)))?;
+/// sync(&mut a, &mut b)?;
+/// assert!(a.get(1_999).is_some() && a.get(2_000).is_none());
+/// a.edit(|it| it.remove_if_expired(2_000))?;
+/// assert!(a.get(0).is_none());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
 /// An ordinary edit removes an expired value. A value written concurrently with that removal survives without an expiry
 /// time, so set one with each write.
 ///
-/// ```
-/// use causal::Minter;
-/// use crdt::{Deadline, Expiring, MvRegister, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Expiring<MvRegister<&str, u8>>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|it| { it.value().write(7)?; it.expire(Deadline::At(1_000)) })?)?;
-/// let (shorter, longer) = (a.edit(|it| it.expire(Deadline::At(500)))?, b.edit(|it| it.expire(Deadline::At(2_000)))?);
-/// a.apply(&longer)?;
-/// b.apply(&shorter)?;
-/// assert_eq!((a.deadline(), b.deadline()), (Deadline::At(2_000), Deadline::At(2_000)));
-/// assert!(a.get(1_999).is_some() && a.get(2_000).is_none());
-/// b.apply(&a.edit(|it| it.remove_if_expired(2_000))?)?;
-/// assert_eq!(b.get(0), None);
-/// # Ok::<(), crdt::Error<&str>>(())
-/// ```
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `value()` | descends into the value, and leaves its expiry time unchanged |
+/// | `expire(deadline)` | sets the expiry time, which may be earlier or later than the current one |
+/// | `remove_if_expired(now_ms)` | removes the value and its expiry time if it has expired |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiring<S: DotStore> {
     value: S,

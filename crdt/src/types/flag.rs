@@ -8,16 +8,23 @@ use crate::{dot_store, store_bytes};
 /// An enable-wins flag. It is on while there is an enable that no visible disable has seen.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{EwFlag, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<EwFlag<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|flag| flag.enable())?)?;
-/// let (on, off) = (a.edit(|flag| flag.enable())?, b.edit(|flag| flag.disable())?);
-/// a.apply(&off)?;
-/// b.apply(&on)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<EwFlag, _>::in_memory());
+/// a.edit(|flag| flag.enable())?;
+/// sync(&mut a, &mut b)?;
+/// b.edit(|flag| flag.disable())?;
+/// a.edit(|flag| flag.enable())?; // the disable has not seen this
+/// sync(&mut a, &mut b)?;
 /// assert!(a.is_enabled() && b.is_enabled());
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `enable()` | turns the flag on |
+/// | `disable()` | turns the flag off |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EwFlag<A = ActorId> {
     live: DotSet<A>,
@@ -61,17 +68,24 @@ impl<A: Actor> Edit<'_, EwFlag<A>> {
 /// A disable-wins flag, initially off. It is on if it was enabled and every disable has been seen by a visible enable.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{DwFlag, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<DwFlag<&str>>::new(Minter::once(name)));
-/// let (on, off) = (a.edit(|flag| flag.enable())?, b.edit(|flag| flag.disable())?);
-/// a.apply(&off)?;
-/// b.apply(&on)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<DwFlag, _>::in_memory());
+/// b.edit(|flag| flag.disable())?;
+/// a.edit(|flag| flag.enable())?; // has not seen the disable
+/// sync(&mut a, &mut b)?;
 /// assert!(!a.is_enabled() && !b.is_enabled());
-/// b.apply(&a.edit(|flag| flag.enable())?)?;          // has seen both
+/// a.edit(|flag| flag.enable())?; // has seen it
+/// sync(&mut a, &mut b)?;
 /// assert!(a.is_enabled() && b.is_enabled());
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `enable()` | turns the flag on |
+/// | `disable()` | turns the flag off |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DwFlag<A = ActorId> {
     live: DotFun<A, bool>,

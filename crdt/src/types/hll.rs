@@ -18,7 +18,10 @@ const MAX_RANK: u8 = (64 - PRECISION + 1) as u8;
 const MAX_SPARSE: usize = 1_024;
 
 /// A HyperLogLog sketch, which estimates the number of distinct elements added on any replica. Elements are byte
-/// strings, hashed with XXH3 on every platform.
+/// strings, hashed with XXH3 on every platform. A merge is the union.
+///
+/// It is a plain lattice, so it cannot be in a [`Durable`](crate::Durable), a map or a derived struct. In an app, use
+/// an [`AwSet`](crate::AwSet), which counts exactly but keeps every element.
 ///
 /// ```
 /// use crdt::{Hll, Lattice};
@@ -30,6 +33,15 @@ const MAX_SPARSE: usize = 1_024;
 /// today.join(&yesterday);
 /// assert!((14_500..15_500).contains(&today.estimate()));
 /// ```
+///
+/// # Edits
+///
+/// The sketch is edited directly. Each edit returns a delta, or `None` if nothing changed.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(thing)` | adds a byte string; O(1) |
+/// | `add_hash(hash)` | adds an element by a 64-bit hash of the caller's choice; O(1) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hll {
     registers: Registers,

@@ -43,11 +43,6 @@ const INITIAL: Hlc = Hlc(0);
 /// Every edit shows in the value that its author edited, or was replaced by an edit that had seen it, or is listed as a
 /// [`Conflict`], with what was written.
 ///
-/// Objects merge by key as an [`AwMap`], even if two replicas created them concurrently, and arrays as a [`List`]. Of other
-/// concurrent writes to one place, and of arrays or texts that were set concurrently, one is the value and
-/// [`Self::all_conflicts`] lists the others. Concurrent increments add up. A string is replaced whole, unless it is edited as a
-/// [`Text`]. An object's keys are in sorted order.
-///
 /// ```
 /// use crdt::prelude::*;
 /// use serde_json::json;
@@ -61,6 +56,37 @@ const INITIAL: Hlc = Hlc(0);
 /// assert_eq!(a.to_value(), json!({"stops": [{"km": 2.5, "name": "Braga"}, []], "seats": 3, "driver": null}));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// Objects merge by key as an [`AwMap`], even if two replicas created them concurrently, and arrays as a [`List`]. Of
+/// other concurrent writes to one place, and of arrays or texts that were set concurrently, one is the value and
+/// [`Self::all_conflicts`] lists the others. Concurrent increments add up. A string is replaced whole, unless it is
+/// edited as a [`Text`]. An object's keys are in sorted order.
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `set(value)` | sets the value; of a container or text that stays one, writes only the differences |
+/// | `set_text(text)` | replaces the value with a text that replicas can edit together |
+/// | `add(amount)` | adds an `i64` to the number |
+/// | `add_float(amount)` | adds an `f64`; up to 17 decimal places add up exactly |
+/// | `add_as_float(amount)` | like `add_float`, and the number is a float from then on |
+/// | `key(key)` | descends into a member of the object |
+/// | `index(index)` | descends into an element of the array |
+/// | `array()` | descends into the array, which has the edits of a [`List`] |
+/// | `text()` | descends into the text, which has the edits of a [`Text`]; converts a plain string |
+/// | `at(path, change)` | runs a change on the value at a path |
+/// | `remove(key)` | removes a member of the object |
+/// | `remove_at(path)` | removes the member or element at a path |
+/// | `move_value(from, to)` | moves a value to another path, and concurrent edits follow; O(size of the value) |
+/// | `resolve(id, choice)` | resolves a conflict by choosing one of its values |
+/// | `restore(id)` | resolves a conflict in favour of the first value that does not show |
+/// | `dismiss(id)` | resolves a conflict in favour of what shows |
+/// | `type_name()` | returns the type of the value, including this edit's changes |
+/// | `index_of(segment)` | returns the index of the element that a path segment names; O(n) for an id |
+/// | `set_document(document)` | replaces the value with the contents of a deprecated `Document` |
+///
+/// `add`, `key`, `array` and `text` first replace a value of another type with 0 or an empty one of theirs.
 #[derive(Clone, Debug)]
 pub struct Json<A: Actor = ActorId> {
     fields: Fields<A>,

@@ -82,7 +82,29 @@ impl<A: Actor, L: Entries<A>> Owner<A, L> {
     }
 }
 
-/// A grow-only counter, which cannot be reset. Each actor's total is at most 2^62 - 1.
+/// A grow-only counter, which cannot be reset: the sum of one total per actor. Each total is at most 2^62 - 1.
+///
+/// It is a plain lattice, so it cannot be in a [`Durable`](crate::Durable), a map or a derived struct. In an app, use a
+/// [`Counter`](crate::Counter).
+///
+/// ```
+/// use crdt::{GCounter, Owner};
+/// let [mut a, mut b] = ["a", "b"].map(Owner::<&str, GCounter<&str>>::new);
+/// let (two, three) = (a.add(2)?, b.add(3)?);
+/// a.apply(&three)?;
+/// b.apply(&two)?;
+/// assert_eq!((a.value(), b.value()), (5, 5));
+/// # Ok::<(), crdt::Error<&str>>(())
+/// ```
+///
+/// # Edits
+///
+/// An [`Owner`] makes the edits.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(amount)` | adds a `u64`, and returns the delta; O(log actors) |
+/// | `increment(amount)` | like `add` without a delta, for callers that send whole states |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GCounter<A> {
     totals: VersionVector<A>,
@@ -159,7 +181,10 @@ impl<A: Actor> Owner<A, GCounter<A>> {
     }
 }
 
-/// A counter with increments and decrements, which cannot be reset.
+/// A counter with increments and decrements, which cannot be reset. Concurrent changes add up.
+///
+/// It is a plain lattice, so it cannot be in a [`Durable`](crate::Durable), a map or a derived struct. In an app, use a
+/// [`Counter`](crate::Counter).
 ///
 /// ```
 /// use crdt::{Owner, PnCounter};
@@ -169,6 +194,14 @@ impl<A: Actor> Owner<A, GCounter<A>> {
 /// assert_eq!((a.value(), b.value()), (-2, -2));
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
+///
+/// # Edits
+///
+/// An [`Owner`] makes the edits.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(amount)` | adds an `i64`, which may be negative, and returns the delta; O(log actors) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PnCounter<A> {
     added: GCounter<A>,
@@ -236,7 +269,10 @@ impl<A: Actor> Owner<A, PnCounter<A>> {
     }
 }
 
-/// A grow-only set.
+/// A grow-only set. A merge is the union.
+///
+/// It is a plain lattice, so it cannot be in a [`Durable`](crate::Durable), a map or a derived struct. In an app, use
+/// an [`AwSet`](crate::AwSet).
 ///
 /// ```
 /// use crdt::{GSet, Lattice};
@@ -245,6 +281,14 @@ impl<A: Actor> Owner<A, PnCounter<A>> {
 /// a.join(&delta);
 /// assert!(b.is_within(&a) && a.iter().eq(&[1, 2]));
 /// ```
+///
+/// # Edits
+///
+/// The set is edited directly.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(element)` | adds an element, and returns the delta; O(log n) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GSet<T> {
     elements: BTreeSet<T>,
@@ -307,6 +351,10 @@ impl<T: Ord + Clone> GSet<T> {
 /// A decrement needs rights. An actor creates rights by adding, spends them by decrementing, and can transfer them to
 /// other actors. For another lower bound, apply an offset.
 ///
+/// It is a plain lattice, so it cannot be in a [`Durable`](crate::Durable), a map or a derived struct. In an app, use a
+/// [`Counter`](crate::Counter) if the value may go below zero. If it must not, use this type, and store and send its
+/// deltas yourself.
+///
 /// ```
 /// use crdt::{BoundedCounter, Error, Owner};
 /// let [mut a, mut b] = ["a", "b"].map(Owner::<&str, BoundedCounter<&str>>::new);
@@ -318,6 +366,16 @@ impl<T: Ord + Clone> GSet<T> {
 /// assert_eq!((a.value(), a.rights_of(&"a"), a.rights_of(&"b")), (7, 6, 1));
 /// # Ok::<(), Error<&str>>(())
 /// ```
+///
+/// # Edits
+///
+/// An [`Owner`] makes the edits. Each returns a delta.
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(amount)` | adds `amount`, which creates as many rights for this actor |
+/// | `take(amount)` | subtracts `amount` by spending this actor's rights, or fails if it has too few |
+/// | `hand_over(to, amount)` | transfers rights to another actor |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundedCounter<A> {
     /// Total rights created (from an actor to itself) and transferred.

@@ -25,21 +25,38 @@ use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
 
 /// A list whose elements are replicated types, and can be edited in place and moved.
 ///
-/// Insertions are ordered as in a [`Seq`]. Of concurrent moves of one element the latest wins, and concurrent edits follow
-/// the element. A removal wins over concurrent moves and edits, and those edits are [conflicts](Self::conflicts).
+/// Insertions are ordered as in a [`Seq`]. Of concurrent moves of one element the latest wins, and concurrent edits
+/// follow the element. A removal wins over concurrent moves and edits, and those edits are
+/// [conflicts](Self::conflicts).
 ///
 /// ```
 /// use crdt::prelude::*;
 /// let [mut a, mut b] = [(); 2].map(|()| Durable::<List<Text>, _>::in_memory());
-/// a.edit(|list| ["x", "y", "z"].into_iter().try_for_each(|name| list.push()?.push(name)))?;
+/// a.edit(|list| list.push()?.push("milk"))?;
+/// a.edit(|list| list.push()?.push("eggs"))?;
 /// sync(&mut a, &mut b)?;
 /// a.edit(|list| list.move_to(0, 1))?;
-/// b.edit(|list| list.move_to(0, 2))?;
-/// a.edit(|list| list.at(1)?.push("!"))?;
+/// b.edit(|list| list.at(0)?.insert(0, "oat "))?; // follows the element
 /// sync(&mut a, &mut b)?;
-/// assert_eq!(a.iter().filter(|text| text.to_string() == "x!").count(), 1);
+/// let items: Vec<String> = a.iter().map(Text::to_string).collect();
+/// assert_eq!(items, ["eggs", "oat milk"]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// For plain values that are never edited or moved, a [`Seq`] is smaller.
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `push()` | appends an empty element and descends into it |
+/// | `insert(index)` | inserts an empty element and descends into it; O(log n) |
+/// | `at(index)` | descends into an element; O(log n) |
+/// | `move_to(from, to)` | moves an element, so that its index becomes `to`; O(log n) |
+/// | `remove(index)` | removes an element |
+/// | `restore(element)` | brings back a removed element that is a conflict, with the edits that it holds |
+/// | `dismiss(element)` | drops the edits of such an element |
+/// | `len()`, `is_empty()` | count the elements, including this edit's changes |
 #[derive(Clone, Debug)]
 pub struct List<S: DotStore> {
     slots: Seq<S::Actor, Slot<S::Actor>>,

@@ -12,18 +12,24 @@ use crate::{DotMap, DotStore, Edit, Error};
 /// position, so its reader still receives that entry.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Cursor, Log, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Log<&str, &str>>::new(Minter::once(name)));
-/// let early = a.edit_at(1_000, |log| log.append("early"))?;
-/// let _ = b.edit_at(2_000, |log| log.append("late"))?;
-/// let mut reader = Cursor::default();
-/// assert_eq!(b.read(&mut reader).copied().collect::<Vec<_>>(), ["late"]);
-/// b.apply(&early)?;
-/// assert_eq!(b.read(&mut reader).copied().collect::<Vec<_>>(), ["early"]);
-/// assert_eq!(b.iter().map(|(_, entry)| *entry).collect::<Vec<_>>(), ["early", "late"]);
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Log<u32>, _>::in_memory());
+/// a.edit(|log| log.append(1))?;
+/// b.edit(|log| log.append(2))?;
+/// let mut reader = crdt::data::Cursor::default();
+/// assert!(b.read(&mut reader).eq(&[2]));
+/// sync(&mut a, &mut b)?;
+/// assert!(b.read(&mut reader).eq(&[1])); // wherever it was inserted
+/// assert!(a.iter().eq(b.iter()));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `append(value)` | appends an entry after all entries that this replica has |
+/// | `trim(first)` | removes the entries with timestamps before `first`; one that arrives later stays until the next trim |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log<A, V> {
     entries: Entries<A, V>,

@@ -11,27 +11,38 @@ use crate::types::map::packed::Packed;
 use crate::{DotMap, DotStore, Edit, Error};
 
 /// An add-wins map in which a key exists only while its value has contents: an emptied text or a disabled flag is gone.
-/// Most apps want [`Map`](crate::Map), which keeps a key until it is removed.
+///
+/// Most apps want [`Map`](crate::Map), which keeps a key until it is removed. Use `AwMap` where an empty value means
+/// the same as a missing key, since it saves a dot per key, and for data that is already stored as one.
 ///
 /// Removing a key resets what the removal has seen. Concurrent updates survive, with only their own effect.
+///
+/// ```
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<AwMap<String, Counter>, _>::in_memory());
+/// a.edit(|cart| cart.at("milk").add(2))?;
+/// sync(&mut a, &mut b)?;
+/// b.edit(|cart| cart.remove("milk"))?;
+/// a.edit(|cart| cart.at("milk").add(1))?; // the removal has not seen this
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(b.get("milk").map(Counter::value), Some(1));
+///
+/// b.edit(|cart| cart.at("milk").clear())?;
+/// assert!(b.is_empty()); // the key goes with its contents
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// A removed counter, sequence or text leaves its key and a few bytes, which concurrent updates need, until it is
 /// [compacted](crate::Replica::compact).
 ///
-/// ```
-/// use causal::Minter;
-/// use crdt::{AwMap, AwSet, Counter, Replica};
-/// type Carts = AwMap<String, AwMap<String, Counter<&'static str>>>;
-/// let [mut phone, mut laptop] = ["phone", "laptop"].map(|name| Replica::<Carts>::new(Minter::once(name)));
-/// laptop.apply(&phone.edit(|carts| carts.at("ann").at("milk").add(2))?)?;
-/// let cleared = laptop.edit(|carts| carts.remove("ann"))?;
-/// let more = phone.edit(|carts| carts.at("ann").at("milk").add(1))?;   // has not seen that
-/// laptop.apply(&more)?;
-/// phone.apply(&cleared)?;
-/// let milk = |carts: &Carts| carts.get("ann").and_then(|cart| cart.get("milk")).map(Counter::value);
-/// assert_eq!((milk(&phone), milk(&laptop)), (Some(1), Some(1)));
-/// # Ok::<(), crdt::Error<&str>>(())
-/// ```
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `at(key)` | descends into the value; the key exists once the value has contents |
+/// | `remove(key)` | removes a key, with everything seen under it; O(log n + what is removed) |
+/// | `contains(key)` | returns whether the key exists, including this edit's changes |
+/// | `get(key)` | returns a copy of that one value, or `None` |
 #[derive(Clone, Debug)]
 pub struct AwMap<K, S> {
     entries: DotMap<K, S>,

@@ -14,17 +14,24 @@ impl<A, V: Clone + PartialEq> Payload<A> for Held<V> {}
 /// A multi-value register. It keeps as siblings all writes that no other write has seen.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{MvRegister, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<MvRegister<&str, u8>>::new(Minter::once(name)));
-/// let (one, two) = (a.edit(|r| r.write(1))?, b.edit(|r| r.write(2))?);
-/// a.apply(&two)?;
-/// b.apply(&one)?;
-/// assert_eq!(a.values().collect::<Vec<_>>(), [&1, &2]);
-/// b.apply(&a.edit(|r| r.write(3))?)?;
-/// assert_eq!(b.values().collect::<Vec<_>>(), [&3]);
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<MvRegister<u8>, _>::in_memory());
+/// a.edit(|register| register.write(1))?;
+/// b.edit(|register| register.write(2))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(a.values().len(), 2);
+/// a.edit(|register| register.write(3))?; // has seen both
+/// sync(&mut a, &mut b)?;
+/// assert!(b.values().eq(&[3]));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `write(value)` | writes a value, replacing all siblings |
+/// | `set(value)` | like `write`, for anything that converts into the value |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MvRegister<A, V> {
     live: DotFun<A, Held<V>>,
@@ -94,16 +101,24 @@ pub(crate) fn last<A: Actor, V>(live: &DotFun<A, Stamped<V>>) -> Option<&Stamped
 /// actor. A write that has seen another replaces it, whatever their timestamps.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{LwwRegister, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<LwwRegister<&str, &str>>::new(Minter::once(name)));
-/// let later = a.edit_at(2_000, |r| r.write("later"))?;
-/// let earlier = b.edit_at(1_000, |r| r.write("earlier"))?;
-/// a.apply(&earlier)?;
-/// b.apply(&later)?;
-/// assert_eq!((a.value(), b.value()), (Some(&"later"), Some(&"later")));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<LwwRegister<String>, _>::in_memory());
+/// a.edit(|colour| colour.set("red"))?;
+/// b.edit(|colour| colour.set("blue"))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(a.value(), b.value()); // the later of the two
+/// a.edit(|colour| colour.set("green"))?; // has seen both
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(b.value().map(String::as_str), Some("green"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `write(value)` | writes a value, replacing the current one |
+/// | `set(value)` | like `write`, for anything that converts into the value |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LwwRegister<A, V> {
     live: DotFun<A, Stamped<V>>,
@@ -203,14 +218,22 @@ extreme_register!(
     /// A register that reads as the greatest value written and not removed.
     ///
     /// ```
-    /// use causal::Minter;
-    /// use crdt::{MaxRegister, Replica};
-    /// let mut best: Replica<MaxRegister<&str, u32>> = Replica::new(Minter::once("a"));
-    /// let _ = best.edit(|r| r.write(7))?;
-    /// let _ = best.edit(|r| r.write(5))?;
-    /// assert_eq!(best.value(), Some(&7));
-    /// # Ok::<(), crdt::Error<&str>>(())
+    /// use crdt::prelude::*;
+    /// let [mut a, mut b] = [(); 2].map(|()| Durable::<MaxRegister<u32>, _>::in_memory());
+    /// a.edit(|best| best.write(7))?;
+    /// b.edit(|best| best.write(5))?;
+    /// sync(&mut a, &mut b)?;
+    /// assert_eq!((a.value(), b.value()), (Some(&7), Some(&7)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Edits
+    ///
+    /// | Method | Effect |
+    /// |---|---|
+    /// | `write(value)` | writes a value, which shows unless there is a greater one |
+    ///
+    /// A hidden value is kept, so a series of ever smaller values takes linear space, and linear time per write.
     MaxRegister, "max-register", max, <=
 );
 
@@ -218,12 +241,21 @@ extreme_register!(
     /// A register that reads as the smallest value written and not removed. See [`MaxRegister`].
     ///
     /// ```
-    /// use causal::Minter;
-    /// use crdt::{MinRegister, Replica};
-    /// let mut price: Replica<MinRegister<&str, u32>> = Replica::new(Minter::once("a"));
-    /// let _ = price.edit(|r| { r.write(7)?; r.write(5) })?;
-    /// assert_eq!(price.value(), Some(&5));
-    /// # Ok::<(), crdt::Error<&str>>(())
+    /// use crdt::prelude::*;
+    /// let [mut a, mut b] = [(); 2].map(|()| Durable::<MinRegister<u32>, _>::in_memory());
+    /// a.edit(|price| price.write(7))?;
+    /// b.edit(|price| price.write(5))?;
+    /// sync(&mut a, &mut b)?;
+    /// assert_eq!((a.value(), b.value()), (Some(&5), Some(&5)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Edits
+    ///
+    /// | Method | Effect |
+    /// |---|---|
+    /// | `write(value)` | writes a value, which shows unless there is a smaller one |
+    ///
+    /// A hidden value is kept, so a series of ever greater values takes linear space, and linear time per write.
     MinRegister, "min-register", min, >=
 );

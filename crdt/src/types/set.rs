@@ -10,17 +10,24 @@ use crate::{DotMap, DotSet, Edit, Error, KeyBytes, dot_store, store_bytes};
 /// An add-wins set. It contains an element while there is an add of it that no visible removal has seen.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{AwSet, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<AwSet<&str, &str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|set| set.add("x"))?)?;
-/// let removal = b.edit(|set| set.remove("x"))?;
-/// let again = a.edit(|set| set.add("x"))?;           // has not seen the removal
-/// a.apply(&removal)?;
-/// b.apply(&again)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<AwSet<String>, _>::in_memory());
+/// a.edit(|set| set.add("x"))?;
+/// sync(&mut a, &mut b)?;
+/// b.edit(|set| set.remove("x"))?;
+/// a.edit(|set| set.add("x"))?; // the removal has not seen this
+/// sync(&mut a, &mut b)?;
 /// assert!(a.contains("x") && b.contains("x"));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(element)` | adds an element; O(log n) |
+/// | `remove(element)` | removes an element, unless it is added concurrently; O(log n) |
+/// | `contains(element)` | returns whether the set has the element, including this edit's changes |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwSet<A, T> {
     adds: DotMap<T, DotSet<A>>,
@@ -85,15 +92,21 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
 /// removal leaves a dot behind until an add has seen it.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Replica, RwSet};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<RwSet<&str, &str>>::new(Minter::once(name)));
-/// let (add, removal) = (a.edit(|set| set.add("x"))?, b.edit(|set| set.remove("x"))?);
-/// a.apply(&removal)?;
-/// b.apply(&add)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<RwSet<String>, _>::in_memory());
+/// b.edit(|set| set.remove("x"))?;
+/// a.edit(|set| set.add("x"))?; // has not seen the removal
+/// sync(&mut a, &mut b)?;
 /// assert!(!a.contains("x") && !b.contains("x"));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(element)` | adds an element; O(log n) |
+/// | `remove(element)` | removes an element, and wins over concurrent adds; O(log n) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RwSet<A, T> {
     /// Adds (true) and removals (false) that no later operation has seen.
@@ -153,16 +166,24 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
 /// A removal leaves a dot behind.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{LwwSet, Replica};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<LwwSet<&str, &str>>::new(Minter::once(name)));
-/// let add = a.edit_at(1_000, |set| set.add("x"))?;
-/// let removal = b.edit_at(2_000, |set| set.remove("x"))?;
-/// a.apply(&removal)?;
-/// b.apply(&add)?;
-/// assert!(!a.contains("x") && !b.contains("x"));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<LwwSet<String>, _>::in_memory());
+/// a.edit(|set| set.add("x"))?;
+/// b.edit(|set| set.remove("x"))?;
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(a.contains("x"), b.contains("x")); // the later of the two decides
+/// a.edit(|set| set.add("x"))?; // has seen both
+/// sync(&mut a, &mut b)?;
+/// assert!(b.contains("x"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `add(element)` | adds an element; O(log n) |
+/// | `remove(element)` | removes an element; O(log n) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LwwSet<A, T> {
     said: DotMap<T, DotFun<A, Stamped<bool>>>,

@@ -28,23 +28,8 @@ use crate::{DotMap, DotStore};
 
 /// An ordered tree whose nodes hold replicated values, and can be edited in place and moved with their subtrees.
 ///
-/// A node keeps its [`NodeId`] and all concurrent edits when it moves, and is always in one place. A parent of `None` is the
-/// top level, which holds any number of nodes.
-///
-/// | Concurrent edits | Result |
-/// |---|---|
-/// | moves of one node | the latest wins |
-/// | moves that form a cycle | the latest has no effect |
-/// | a removal, and a move out of the removed subtree | the moved node stays, with its value and its subtree |
-/// | a removal, and any other edit of the removed subtree | the subtree stays removed |
-///
-/// [`Self::conflicts`] lists each edit that does not show, until an edit restores or dismisses it.
-///
-/// A node remembers two earlier parents. If its move and both of those would close a cycle, it goes to the top level.
-/// Removed nodes stay in the state until it is [compacted](crate::Durable::compact), or an edit purges them.
-///
-/// An edit of a node's value has [events](crate::ChangeEvent) under the node's id, as a name. Any other change has one event
-/// with the whole tree.
+/// A node keeps its [`NodeId`] and all concurrent edits when it moves, and is always in one place. A parent of `None`
+/// is the top level, which holds any number of nodes.
 ///
 /// ```
 /// use crdt::prelude::*;
@@ -69,6 +54,37 @@ use crate::{DotMap, DotStore};
 /// assert_eq!(a.parent(home), Some(work));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `push(parent)` | appends a node with an empty value to the children of `parent`, and returns its id |
+/// | `insert(parent, index)` | like `push`, at an index among the children; O(depth + siblings) |
+/// | `at(node)` | descends into the value of a node; O(log n) |
+/// | `move_to(node, parent, index)` | moves a node with its subtree; O(depth + siblings) |
+/// | `remove(node)` | removes a node with its subtree; O(size of the subtree) |
+/// | `restore(conflict)` | makes the edit of a conflict show; O(n log n) |
+/// | `dismiss(conflict)` | gives up the edit of a conflict; O(n log n) |
+/// | `purge()` | drops the removed subtrees that have no conflicts, without waiting for other replicas; O(n log n) |
+/// | `contains(node)`, `parent(node)`, `children(parent)` | read the shape, including this edit's changes |
+///
+/// # Conflicts and limits
+///
+/// | Concurrent edits | Result |
+/// |---|---|
+/// | moves of one node | the latest wins |
+/// | moves that form a cycle | the latest has no effect |
+/// | a removal, and a move out of the removed subtree | the moved node stays, with its value and its subtree |
+/// | a removal, and any other edit of the removed subtree | the subtree stays removed |
+///
+/// [`Self::conflicts`] lists each edit that does not show, until an edit restores or dismisses it.
+///
+/// A node remembers two earlier parents. If its move and both of those would close a cycle, it goes to the top level.
+/// Removed nodes stay in the state until it is [compacted](crate::Durable::compact), or an edit purges them.
+///
+/// An edit of a node's value has [events](crate::ChangeEvent) under the node's id, as a name. Any other change has one
+/// event with the whole tree.
 #[derive(Clone)]
 pub struct Tree<S: DotStore> {
     nodes: Nodes<S>,

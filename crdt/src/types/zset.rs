@@ -16,18 +16,29 @@ use crate::{DotMap, DotStore, Edit, Error, Num};
 /// removal resets what it has seen of the score, so a concurrent increment by 2 leaves a score of 2.
 ///
 /// ```
-/// use causal::Minter;
-/// use crdt::{Replica, ZSet};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<ZSet<&str, &str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|board| { board.set("ann", 30)?; board.set("bob", 20) })?)?;
-/// let (removed, added) = (a.edit(|board| board.remove("ann"))?, b.edit(|board| board.add("ann", 2))?);
-/// a.apply(&added)?;
-/// b.apply(&removed)?;
+/// use crdt::prelude::*;
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<ZSet<String>, _>::in_memory());
+/// a.edit(|board| board.set("ann", 30))?;
+/// a.edit(|board| board.set("bob", 20))?;
+/// sync(&mut a, &mut b)?;
+/// a.edit(|board| board.remove("ann"))?;
+/// b.edit(|board| board.add("ann", 2))?; // the removal has not seen this
+/// sync(&mut a, &mut b)?;
 /// assert_eq!((a.score("ann"), b.score("ann")), (Some(2), Some(2)));
 /// assert_eq!((a.rank("ann"), a.rank("bob")), (Some(0), Some(1)));
-/// assert!(a.by_score(10..).eq([(&"bob", 20)]));
-/// # Ok::<(), crdt::Error<&str>>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `set(member, score)` | sets the score of a member; O(log n) |
+/// | `add(member, amount)` | adds to the score, which is 0 for a new member; O(log n) |
+/// | `remove(member)` | removes a member; O(log n) |
+/// | `score(member)`, `rank(member)` | return its score, or the number of members before it, including this edit's changes |
+/// | `by_rank(ranks)` | returns the members in a range of ranks, with their scores |
+/// | `len()`, `is_empty()` | count the members, including this edit's changes |
 #[derive(Clone, Debug)]
 pub struct ZSet<A: Actor, M: Clone> {
     scores: DotMap<M, Num<A>>,

@@ -6,21 +6,35 @@ use std::fmt::{self, Debug};
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::{AwMap, DotSet, DotStore, Edit, Error, KeyBytes, StoreBytes, dot_store, store_bytes};
 
-/// A map whose values are replicated types. A key exists from its first use until it is removed, even if its value is empty.
+/// A map whose values are replicated types. A key exists from its first use until it is removed, even if its value is
+/// empty.
 ///
-/// Removing a key resets what the removal has seen. A concurrent edit that adds anything survives with only its own effect,
-/// and keeps the key.
+/// Removing a key resets what the removal has seen. A concurrent edit that adds anything survives with only its own
+/// effect, and keeps the key.
 ///
 /// ```
 /// use crdt::prelude::*;
-/// let mut notes = Durable::<Map<String, Text>, _>::in_memory();
-/// notes.edit(|notes| notes.at("shopping").push("x"))?;
-/// notes.edit(|notes| notes.at("shopping").remove(0..1))?;
-/// assert!(notes.get("shopping").is_some_and(Text::is_empty));
-/// notes.edit(|notes| notes.remove("shopping"))?;
-/// assert!(notes.is_empty());
-/// # Ok::<(), EditError>(())
+/// let [mut a, mut b] = [(); 2].map(|()| Durable::<Map<String, Text>, _>::in_memory());
+/// a.edit(|notes| notes.at("shopping").push("milk"))?;
+/// sync(&mut a, &mut b)?;
+/// b.edit(|notes| notes.remove("shopping"))?;
+/// a.edit(|notes| notes.at("shopping").push("eggs"))?; // the removal has not seen this
+/// sync(&mut a, &mut b)?;
+/// assert_eq!(b.get("shopping").map(Text::to_string).as_deref(), Some("eggs"));
+///
+/// b.edit(|notes| notes.at("shopping").remove(0..4))?;
+/// assert!(b.get("shopping").is_some_and(Text::is_empty)); // the key stays
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Edits
+///
+/// | Method | Effect |
+/// |---|---|
+/// | `at(key)` | descends into the value, and creates the key with an empty value if it is missing |
+/// | `remove(key)` | removes a key, with everything seen under it; O(log n + what is removed) |
+/// | `contains(key)` | returns whether the key exists, including this edit's changes |
+/// | `get(key)` | returns a copy of that one value, or `None` |
 #[derive(Clone, PartialEq)]
 pub struct Map<K, S: DotStore> {
     members: AwMap<K, Member<S>>,
