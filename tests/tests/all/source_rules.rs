@@ -1,5 +1,6 @@
 //! Rules for the source text: imports point down the layers, and comments and links stand alone.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The layers of a folder, from the top. A module may import only from the rows below its own.
@@ -234,6 +235,98 @@ fn a_doc_comment_opens_with_its_subject() {
             }
         }
         faults.extend(text.contains("The story").then(|| format!("{}: a comment tells a story", path.display())));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+/// The identifier or macro variable at the start of the text.
+fn leading_name(text: &str) -> &str {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '$').next().unwrap_or_default()
+}
+
+/// The comments and attributes directly above a line.
+fn preamble(lines: &[&str], at: usize) -> String {
+    let above = lines[..at].iter().rev().map(|line| line.trim());
+    above.take_while(|line| line.starts_with("//") || line.starts_with("#[")).collect::<Vec<_>>().join("\n")
+}
+
+/// The names that a name in this line stands for. A macro variable stands for the first name in each line of the
+/// macro's calls.
+fn expansions<'t>(name: &'t str, lines: &[&'t str], at: usize) -> Vec<&'t str> {
+    if !name.starts_with('$') {
+        return vec![name];
+    }
+    let definition = lines[..at].iter().rev().find_map(|line| line.strip_prefix("macro_rules! ")).expect("a macro");
+    let call = format!("{}!", leading_name(definition));
+    let (mut names, mut is_in_call) = (Vec::new(), false);
+    for &line in lines {
+        if !line.starts_with(' ') && !line.is_empty() {
+            is_in_call = line.starts_with(&call);
+        } else if is_in_call {
+            names.push(leading_name(line.trim_start()));
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    assert!(!names.is_empty(), "no call of {call} gives {name} a value");
+    names
+}
+
+/// The type and name of each method that rustdoc shows from the `impl Edit<'_, Type>` blocks of a file.
+fn edit_methods<'t>(lines: &[&'t str]) -> Vec<(&'t str, &'t str)> {
+    let is_hidden = |at| preamble(lines, at).contains("#[doc(hidden)]");
+    let mut found = Vec::new();
+    for (start, &header) in lines.iter().enumerate() {
+        let Some((indent, rest)) = header.split_once("impl") else { continue };
+        let Some((_, target)) = rest.split_once("Edit<'") else { continue };
+        if !indent.trim().is_empty() || is_hidden(start) {
+            continue;
+        }
+        let (_, target) = target.split_once(", ").expect("a type after the lifetime");
+        let target = target.split('<').next().and_then(|path| path.rsplit("::").next()).expect("a type");
+        let end = format!("{indent}}}");
+        for at in (start..lines.len()).take_while(|at| lines[*at] != end) {
+            let Some(method) = lines[at].trim_start().strip_prefix("pub fn ") else { continue };
+            if is_hidden(at) {
+                continue;
+            }
+            for owner in expansions(leading_name(target), lines, at) {
+                for name in expansions(leading_name(method), lines, at) {
+                    found.push((owner, name));
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Rustdoc shows the methods of `Edit<'_, Type>` only on the page of `Edit`, so the type's page has to list them.
+#[test]
+fn the_page_of_a_type_names_each_of_its_edits() {
+    let sources = files("crdt/src", "rs");
+    let (mut pages, mut methods) = (BTreeMap::<&str, String>::new(), Vec::new());
+    for (_, text) in &sources {
+        let lines: Vec<&str> = text.lines().collect();
+        methods.extend(edit_methods(&lines));
+        for (at, &line) in lines.iter().enumerate() {
+            let line = line.trim_start();
+            // A type that a macro declares has its comment in the call, above `Name, ..`.
+            let name = leading_name(line.strip_prefix("pub struct ").unwrap_or(line));
+            if line.starts_with("pub struct ") || line[name.len()..].starts_with(", ") {
+                pages.entry(name).or_default().push_str(&preamble(&lines, at));
+            }
+        }
+    }
+    for known in [("List", "move_to"), ("MinRegister", "write"), ("Document", "counter"), ("S", "clear")] {
+        assert!(methods.contains(&known), "the scan misses {known:?}");
+    }
+
+    let mut faults = Vec::new();
+    for (owner, method) in methods {
+        // The edits of every type `S`, and those of a type from another crate, are on the page of `Edit`.
+        let page = if matches!(owner, "S" | "DotFun") { "Edit" } else { owner };
+        if !pages.get(page).is_some_and(|text| text.contains(&format!("`{method}("))) {
+            faults.push(format!("the comment of {page} does not list `{method}(..)`"));
+        }
     }
     assert!(faults.is_empty(), "{faults:#?}");
 }
