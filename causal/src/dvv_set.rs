@@ -37,6 +37,15 @@ struct Row<V> {
 /// assert_eq!(here.values().copied().collect::<Vec<_>>(), ["v3", "v2"]);
 /// # Ok::<(), causal::MintError<&str>>(())
 /// ```
+///
+/// # Resolving siblings
+///
+/// | Form | Right when | Settles if every replica calls it after every sync | Can undo a concurrent removal |
+/// |---|---|---|---|
+/// | [`last`](Self::last), or a fold over [`values`](Self::values) | Readers can resolve, and the siblings may stay until the next write | Yes: it changes nothing | No |
+/// | [`keep_last`](Self::keep_last) | One value wins, and each write is greater than those it replaces | Yes | No |
+/// | [`reconcile_by_rank`](Self::reconcile_by_rank) | A merged value must be stored, or the order is arbitrary | Yes | Yes |
+/// | [`lww`](Self::lww), [`reconcile`](Self::reconcile) | Only one replica resolves, or a user asks for it | No | Yes |
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DvvSet<A, V> {
     rows: ActorMap<A, Row<V>>,
@@ -173,7 +182,52 @@ impl<A: Actor, V> DvvSet<A, V> {
         self.ascending().map(|(_, value)| value).max_by(|one, other| order(one, other))
     }
 
-    /// Replaces the siblings with the [last](Self::last) of them. See [`Self::reconcile`].
+    /// Drops the siblings that lose to the [last](Self::last) one, and returns whether it dropped any.
+    /// O(actors + values).
+    ///
+    /// The winner keeps its dot and nothing is minted, so replicas that call this after every sync settle, and a
+    /// removal of the winner holds. The losers do not come back then, even if the remover has never seen them.
+    ///
+    /// A row can lose only its oldest values, so later writes of the winner's coordinator stay. Read with
+    /// [`Self::last`]. The context does not change: use [`Self::compare`] to tell whether a peer is behind.
+    ///
+    /// All replicas must use the same total `order`, and **each write must be greater than the values that it
+    /// replaces**, as with timestamps of a [`HybridClock`](crate::HybridClock) that has observed them. Otherwise
+    /// replicas can drop each other's winners and leave the set empty.
+    ///
+    /// ```
+    /// use causal::{DvvSet, VersionVector};
+    /// let (mut here, mut there) = (DvvSet::new(), DvvSet::new());
+    /// here.update(&VersionVector::new(), "r", (20, "open"))?;      // (timestamp, value)
+    /// there.update(&VersionVector::new(), "s", (10, "shut"))?;
+    /// here.sync(&there)?;
+    /// there.sync(&here)?;
+    /// assert!(here.keep_last(Ord::cmp) && there.keep_last(Ord::cmp));
+    /// assert_eq!(here, there);                                     // nothing is left to send
+    /// assert_eq!(here.last(Ord::cmp), Some(&(20, "open")));
+    /// # Ok::<(), Box<dyn core::error::Error>>(())
+    /// ```
+    pub fn keep_last(&mut self, mut order: impl FnMut(&V, &V) -> Ordering) -> bool {
+        // All values compete. The reference compares only the newest of each row, so two of its replicas can rank the
+        // same pair differently and drop both.
+        let Some((winner, _)) = self.ascending().max_by(|(_, one), (_, other)| order(one, other)) else {
+            return false;
+        };
+        let mut losers = VersionVector::new();
+        for (actor, row) in self.rows.iter() {
+            let counter = if *actor == winner.actor { winner.counter - 1 } else { row.counter };
+            if counter > 0 {
+                losers.push(actor.clone(), counter);
+            }
+        }
+        let held = self.len();
+        self.discard(&losers);
+        self.len() < held
+    }
+
+    /// Writes the [last](Self::last) sibling again under a new dot, in place of all siblings.
+    ///
+    /// This is a write, with the limits of [`Self::reconcile`]. To resolve after every sync, use [`Self::keep_last`].
     ///
     /// # Errors
     /// Those of [`Self::reconcile`].
@@ -186,10 +240,12 @@ impl<A: Actor, V> DvvSet<A, V> {
     }
 
     /// Replaces the siblings with the value that `merge` makes of them, and returns its dot. It does nothing without a
-    /// conflict, so replicas can call it after every sync.
+    /// conflict.
     ///
-    /// Every value has a dot, so this is a write by coordinator `actor`. If two replicas reconcile concurrently, their
-    /// results are siblings, so `merge` should be idempotent.
+    /// Every value has a dot, so this is a write by coordinator `actor`, and it survives a concurrent removal of the
+    /// siblings. If two replicas reconcile concurrently, their results are siblings, so `merge` should be idempotent.
+    /// Replicas that reconcile after every sync never settle while their messages cross: use
+    /// [`Self::reconcile_by_rank`] for that.
     ///
     /// ```
     /// use causal::{DvvSet, VersionVector};
@@ -207,6 +263,44 @@ impl<A: Actor, V> DvvSet<A, V> {
     pub fn reconcile(&mut self, actor: A, merge: impl FnOnce(&[&V]) -> V) -> Result<Option<Dot<A>>, MintError<A>> {
         let merged = (self.len() > 1).then(|| merge(&self.values().collect::<SmallVec<[&V; 4]>>()));
         merged.map(|merged| self.update(&self.context(), actor, merged)).transpose()
+    }
+
+    /// [Reconciles](Self::reconcile) unless a sibling was written by an actor greater than `actor`.
+    ///
+    /// Replicas that call this after every sync settle, whatever `merge` returns: a result can make only a greater
+    /// actor write again. They settle on one value if the greatest writer, or a greater actor, still takes part.
+    /// Until its result arrives, the others hold siblings, which readers must resolve.
+    ///
+    /// The result is still a write. It survives a concurrent removal, and `merge` can meet results that share inputs,
+    /// so it should be idempotent.
+    ///
+    /// ```
+    /// use causal::{DvvSet, VersionVector};
+    /// let union = |siblings: &[&u8]| siblings.iter().fold(0, |all, bits| all | **bits);
+    /// let (mut here, mut there) = (DvvSet::new(), DvvSet::new());
+    /// here.update(&VersionVector::new(), "r", 0b01)?;
+    /// there.update(&VersionVector::new(), "s", 0b10)?;
+    /// here.sync(&there)?;
+    /// there.sync(&here)?;
+    /// assert!(here.reconcile_by_rank("r", union)?.is_none());      // "r" leaves it to "s"
+    /// assert!(there.reconcile_by_rank("s", union)?.is_some());
+    /// here.sync(&there)?;
+    /// assert_eq!(here.values().collect::<Vec<_>>(), [&0b11]);
+    /// # Ok::<(), Box<dyn core::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Self::reconcile`].
+    pub fn reconcile_by_rank(
+        &mut self,
+        actor: A,
+        merge: impl FnOnce(&[&V]) -> V,
+    ) -> Result<Option<Dot<A>>, MintError<A>> {
+        let is_outranked = self.rows.iter().any(|(writer, row)| *writer > actor && !row.values.is_empty());
+        if is_outranked {
+            return Ok(None);
+        }
+        self.reconcile(actor, merge)
     }
 
     /// Converts every value and keeps the dots. It is a local conversion, such as decoding, and no write: syncing the
