@@ -56,6 +56,9 @@ impl<A: fmt::Display> fmt::Display for Dot<A> {
 /// The error for a dot that has two different payloads. Nothing was merged.
 ///
 /// Either two writers used the same actor, or an actor restarted without its history.
+///
+/// Two payloads that are each unequal to themselves, such as NaN or structs that hold one, count as the same: `==`
+/// cannot tell a copy of such a payload from another write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoubleSpentDot<A>(pub Dot<A>);
 
@@ -70,3 +73,9 @@ impl<A: fmt::Debug> fmt::Display for DoubleSpentDot<A> {
 }
 
 impl<A: fmt::Debug> core::error::Error for DoubleSpentDot<A> {}
+
+/// Returns whether two payloads of one dot prove that it names two writes. See [`DoubleSpentDot`].
+#[expect(clippy::eq_op, reason = "only a payload that equals itself can be told from its copy")]
+pub(crate) fn differ<V: PartialEq>(one: &V, other: &V) -> bool {
+    one != other && (one == one || other == other)
+}

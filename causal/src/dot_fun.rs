@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
+use crate::dot::differ;
 use crate::{Actor, CausalContext, Dot, DoubleSpentDot, VersionVector};
 
 /// A set of events that supports membership queries.
@@ -148,8 +149,7 @@ impl<A: Actor, V> DotFun<A, V> {
     /// `own` and `theirs` are the contexts of the two sides. A side's live dots count as part of its context.
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two payloads; the map is unchanged. A payload that is not equal to itself,
-    /// such as NaN, counts as two.
+    /// [`DoubleSpentDot`] if one dot has two payloads; the map is unchanged.
     pub fn join(
         &mut self,
         own: &(impl EventSet<A> + ?Sized),
@@ -159,7 +159,8 @@ impl<A: Actor, V> DotFun<A, V> {
     where
         V: Clone + PartialEq,
     {
-        if let Some((dot, _)) = other.iter().find(|(dot, value)| self.get(dot).is_some_and(|mine| mine != *value)) {
+        if let Some((dot, _)) = other.iter().find(|(dot, value)| self.get(dot).is_some_and(|mine| differ(mine, *value)))
+        {
             return Err(DoubleSpentDot(dot.clone()));
         }
         let news = other.iter().filter(|(dot, _)| self.get(dot).is_none() && !own.contains(dot));

@@ -6,6 +6,7 @@
 
 use alloc::vec::Vec;
 
+use crate::dot::differ;
 use crate::{Actor, Causality, Dot, DoubleSpentDot, MAX_COUNTER, MintError, VersionVector};
 
 /// The clock of one version: its dot and its causal past.
@@ -38,7 +39,7 @@ pub fn sync<A: Actor, V: Clone + PartialEq>(
     right: &[Version<A, V>],
 ) -> Result<Vec<Version<A, V>>, DoubleSpentDot<A>> {
     let same = |(x, _): &Version<A, V>| left.iter().find(|(y, _)| x.dot == y.dot);
-    if let Some((clock, _)) = right.iter().find(|theirs| same(theirs).is_some_and(|ours| ours.1 != theirs.1)) {
+    if let Some((clock, _)) = right.iter().find(|theirs| same(theirs).is_some_and(|ours| differ(&ours.1, &theirs.1))) {
         return Err(DoubleSpentDot(clock.dot.clone()));
     }
     let seen_by = |set: &[Version<A, V>], x: &Dvv<A>| set.iter().any(|(y, _)| x.compare(y) == Causality::Before);

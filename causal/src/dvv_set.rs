@@ -10,6 +10,7 @@ use core::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::actor_map::ActorMap;
+use crate::dot::differ;
 use crate::{
     Actor, CausalContext, Causality, Dot, DoubleSpentDot, Gap, MAX_COUNTER, MintError, Siblings, VersionVector,
 };
@@ -400,7 +401,7 @@ impl<V> Row<V> {
         let (newer, older) = if self.counter >= other.counter { (self, other) } else { (other, self) };
         let ahead = usize::try_from(newer.counter - older.counter).unwrap_or(usize::MAX);
         let both = newer.values.iter().skip(ahead).zip(&older.values);
-        let at = both.into_iter().position(|(x, y)| x != y)?;
+        let at = both.into_iter().position(|(x, y)| differ(x, y))?;
         Some(older.counter - at as u64)
     }
 

@@ -138,11 +138,9 @@ impl<A: Actor, V: Clone> Versions<A, V> {
             return ours.sync(theirs);
         }
         let mut merged = self.to_siblings();
-        merged.sync(&other.to_siblings())?;
-        let merged = Self::from(merged);
-        let changed = *self != merged;
-        *self = merged;
-        Ok(changed)
+        let outcome = merged.sync(&other.to_siblings())?;
+        *self = merged.into();
+        Ok(outcome.changed())
     }
 
     /// Removes the values whose dots are in `seen`, and adds `seen` to the context.
