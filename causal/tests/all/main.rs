@@ -7,4 +7,5 @@ mod models;
 #[cfg(all(feature = "serde", feature = "uuid"))]
 mod notes;
 mod papers;
+mod resolution;
 mod specification;
