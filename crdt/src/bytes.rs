@@ -24,6 +24,8 @@ pub(crate) mod patch;
 mod saved;
 mod store;
 pub(crate) mod tagged;
+pub(crate) mod undecodable;
+pub(crate) mod units;
 pub(crate) mod values;
 
 use causal::{ActorBytes, CausalContext, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
@@ -86,6 +88,11 @@ pub type Visit<'a> = dyn FnMut(&[u8], Place) + 'a;
 
 /// A dot store with a binary encoding. This crate's dot stores implement it if their contents can be encoded. For your
 /// own struct, use [`store_bytes!`](crate::store_bytes).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be stored",
+    note = "a value inside it may have no encoding: wrap any serde type as `Serde<T>` (feature `serde-values`), as in `LwwRegister<Serde<T>>`",
+    note = "a struct of replicated types needs `#[derive(Crdt)]`"
+)]
 pub trait StoreBytes: DotStore<Actor: ActorBytes> {
     /// Whether the store may contain trees: places that span several records and can be partly loaded.
     const HAS_TREES: bool;
@@ -147,6 +154,12 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
         walk.leaf(self, stored);
     }
 
+    /// Visits the places at which a migration has written.
+    #[doc(hidden)]
+    fn each_unit(&self, walk: &mut units::Units<Self::Actor>) {
+        walk.exclusive(self, &crate::kernel::twins::held(self));
+    }
+
     /// Returns whether an actor may have written to the empty object. A device that rebases has not.
     #[doc(hidden)]
     fn may_begin_with(&self, _actor: &Self::Actor) -> bool {
@@ -166,6 +179,10 @@ pub trait PayloadBytes<A>: Payload<A> {
     #[doc(hidden)]
     const IS_NUMBER: bool = false;
 
+    /// Whether its encoding begins with its timestamp.
+    #[doc(hidden)]
+    const IS_STAMPED: bool = false;
+
     /// Appends the name of the payload's type.
     fn name(out: &mut String);
 
@@ -177,6 +194,21 @@ pub trait PayloadBytes<A>: Payload<A> {
     /// # Errors
     /// [`DecodeError`] if the bytes do not encode a payload of this type.
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError>;
+
+    /// Decodes a payload from its own record.
+    #[doc(hidden)]
+    fn of_record(record: &[u8]) -> Result<Self, DecodeError>
+    where
+        A: ActorBytes,
+    {
+        undecodable::exact_payload(record)
+    }
+
+    /// Returns whether it holds only the bytes of another version's value.
+    #[doc(hidden)]
+    fn is_undecodable(&self) -> bool {
+        false
+    }
 }
 
 /// The encoder that a store writes itself to.
@@ -189,7 +221,7 @@ pub struct StoreWriter<A> {
     /// The last counter written, by actor.
     last: SmallVec<[u64; 2]>,
     stamp: u64,
-    fields: FieldWriter,
+    pub(crate) fields: FieldWriter,
     pub(crate) is_snapshot: bool,
     /// For a checksum: whether sequences write only the dots and values of their elements.
     pub(crate) omits_anchors: bool,
@@ -300,7 +332,7 @@ pub struct StoreReader<'a, A> {
     from: Reader<'a>,
     context: CausalContext<A>,
     actors: Vec<A>,
-    last: Vec<u64>,
+    last: SmallVec<[u64; 8]>,
     stamp: u64,
     /// The kind being read. A record is one place of a state whose context is stored separately.
     kind: u8,
@@ -326,7 +358,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         for _ in 0..from.varint()? {
             actors.push(A::read(&mut from)?);
         }
-        let last = vec![0; actors.len()];
+        let last = SmallVec::from_elem(0, actors.len());
         Ok(Self { from, context, actors, last, stamp: 0, kind, depth: 0, fields: FieldReader::default() })
     }
 

@@ -4,6 +4,9 @@ mod defaults;
 #[cfg(feature = "hub")]
 mod device_support;
 mod log;
+mod migration;
+#[cfg(feature = "hub")]
+pub(crate) mod mirror;
 pub(crate) mod options;
 pub(crate) mod storage;
 mod subscribers;
@@ -17,6 +20,7 @@ use causal::{ActorId, Lease, Leased, Minter};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::change::{ChangeEvent, Changes};
+use crate::bytes::units::migrated_runs;
 use crate::durable::defaults::{Overlay, draft};
 use crate::durable::log::{Contents, Log, Record};
 use crate::durable::options::{OpenError, Options};
@@ -61,6 +65,11 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     defaults: Option<Overlay<S>>,
     /// Whether it is a device, which leaves most repairs to its node.
     has_node: bool,
+    /// Whether the writes of a migration have arrived since the last search for their rivals.
+    has_new_units: bool,
+    has_looked_for_rivals: bool,
+    /// The number of times that what it shows has changed without a change in its history.
+    jumps: u64,
 }
 
 /// The parts of the state before the deferred edits that a rebase of them needs.
@@ -157,6 +166,9 @@ where
             deferral,
             defaults,
             has_node,
+            has_new_units: false,
+            has_looked_for_rivals: false,
+            jumps: 0,
         };
         if is_new {
             // It is stored with the next write, so a replica on a full disk can still be read.
@@ -295,10 +307,11 @@ where
     /// Shows the defaults that the stored state lacks now.
     fn update_defaults(&mut self) {
         let Self { defaults, replica, history, .. } = self;
-        if defaults.as_mut().is_some_and(|it| it.update(replica.state(), &history.version))
-            && !self.subscribers.is_empty()
-        {
-            self.subscribers.send(Changes::of_replacement(&**self, false));
+        if defaults.as_mut().is_some_and(|it| it.update(replica.state(), &history.version)) {
+            self.jumps += 1;
+            if !self.subscribers.is_empty() {
+                self.subscribers.send(Changes::of_replacement(&**self, false));
+            }
         }
     }
 
@@ -311,6 +324,7 @@ where
             self.store_with_defaults(&Delta::default(), wall_ms)?;
             self.update_defaults();
         }
+        self.remove_rivals()?;
         for steps in 0.. {
             let wall_ms = if self.replica.findings.is_due { self.wall_ms() } else { break };
             let Some(delta) = self.replica.prepare_repair(wall_ms, steps)? else { break };
@@ -511,6 +525,7 @@ where
 
     /// Merges a checked delta from elsewhere.
     fn take(&mut self, delta: &Delta<S>) {
+        self.has_new_units |= migrated_runs(delta.context()).next().is_some();
         let has_events = !self.show_apart(delta, false) && !self.subscribers.is_empty();
         let effect = has_events.then(|| self.state().effect(delta));
         self.replica.take_checked(delta);
@@ -580,6 +595,7 @@ where
                 if !patch.delta.is_named() {
                     self.erase(&version);
                 }
+                self.jumps += 1;
                 (Step::Jump(version), patch.delta)
             }
         };

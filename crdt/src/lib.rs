@@ -100,6 +100,8 @@ mod types;
 pub use bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset};
 #[doc(hidden)]
 pub use bytes::patch::Patch;
+#[doc(hidden)]
+pub use bytes::undecodable::undecodable;
 #[cfg(feature = "serde-values")]
 #[doc(hidden)]
 pub use bytes::values::serde_value::{Serde, Unserializable};
@@ -232,6 +234,7 @@ pub mod data {
 pub mod app {
     #[doc(inline)]
     pub use crate::{
+        bytes::undecodable::undecodable,
         durable::Durable,
         durable::options::{OpenError, Options},
         durable::storage::{Directory, Memory, Storage},
@@ -319,6 +322,7 @@ pub use crdt_derive::Crdt;
 pub mod internal {
     pub use crate::bytes::change::Changes;
     pub use crate::bytes::defaults::Defaults;
+    pub use crate::bytes::units::Units;
     pub use crate::bytes::{read_record, unload_whole};
     pub use crate::kernel::renaming::Renaming;
     pub use crate::kernel::repair::{Findings, Merge, Repair};

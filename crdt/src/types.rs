@@ -16,6 +16,7 @@ pub(crate) mod log;
 pub(crate) mod map;
 pub(crate) mod register;
 pub(crate) mod set;
+mod tolerant;
 pub(crate) mod tree;
 pub(crate) mod unknown;
 pub(crate) mod zset;

@@ -1,7 +1,7 @@
 //! The `#[derive(Crdt)]` macro. The `crdt` crate exports and documents it.
 #![forbid(unsafe_code)]
 
-use proc_macro2::TokenStream;
+use proc_macro2::{TokenStream, TokenTree};
 use quote::{format_ident, quote};
 use syn::ext::IdentExt as _;
 use syn::{
@@ -117,6 +117,14 @@ fn fields_of(input: &DeriveInput) -> syn::Result<(Vec<Known<'_>>, &Ident, TokenS
     unknown.map(|(ident, actor)| (known, ident, actor)).ok_or_else(|| Error::new_spanned(&input.ident, why))
 }
 
+fn mentions(tokens: TokenStream, name: &Ident) -> bool {
+    tokens.into_iter().any(|token| match token {
+        TokenTree::Ident(ident) => ident == *name,
+        TokenTree::Group(group) => mentions(group.stream(), name),
+        _ => false,
+    })
+}
+
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (known, unknown, actor) = fields_of(input)?;
     // Without the plain fields the rest compiles, so the uses of the struct add no errors to theirs.
@@ -130,7 +138,16 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let idents: Vec<&Ident> = known.iter().map(|field| field.ident).collect();
     let types: Vec<&Type> = known.iter().map(|field| field.ty).collect();
     let names = known.iter().map(|field| &field.name);
-    let labels = names.clone();
+    let (labels, units) = (names.clone(), names.clone());
+    let title = name.unraw().to_string();
+    // Keeping an undecodable field needs the actor's encoding, which a parameter may lack.
+    let is_versioned = input.generics.type_params().all(|parameter| !mentions(actor.clone(), &parameter.ident));
+    let (merges, read) = match is_versioned {
+        true => (quote!(@versioned #unknown { #(#idents)* #unknown }), quote!(field_if_decodable)),
+        false => (quote!({ #(#idents)* #unknown } join join_delta group visitors), quote!(field)),
+    };
+    let guard = |name: &String| is_versioned.then(|| quote!(::crdt::Unknown::guard(self, |it| &it.#unknown, #name);));
+    let guards = names.clone().map(guard);
     let patterns = known.iter().map(|field| LitByteStr::new(field.name.as_bytes(), field.ident.span()));
     let shown = idents.iter().map(|ident| ident.unraw().to_string());
     let docs = idents.iter().map(|ident| format!("Descends into the field `{ident}`."));
@@ -152,7 +169,8 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 
             const HAS_PAYLOADS: bool = true;
 
-            ::crdt::__by_field!({ #(#idents)* #unknown } agrees join join_delta group visitors shows clear revert);
+            ::crdt::__by_field!(#merges);
+            ::crdt::__by_field!({ #(#idents)* #unknown } agrees shows clear revert);
             #copies
         }
 
@@ -161,7 +179,8 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             ::crdt::__bytes_by_field!(derived);
 
             fn write_tagged(&self, to: &mut ::crdt::StoreWriter<#actor>) {
-                self.#unknown.write_with(
+                self.#unknown.write_struct(
+                    #title,
                     &[#((#names, to.kind_of::<#types>(), &|to| ::crdt::StoreBytes::write_tagged(&self.#idents, to))),*],
                     to,
                 );
@@ -172,7 +191,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             ) -> ::std::result::Result<Self, ::crdt::causal::DecodeError> {
                 let mut all = <Self as ::std::default::Default>::default();
                 all.#unknown = ::crdt::Unknown::read_with(from, |from, name, id| match name {
-                    #(#patterns => from.field(id, &mut all.#idents),)*
+                    #(#patterns => from.#read(id, &mut all.#idents),)*
                     _ => from.unknown_field(),
                 })?;
                 ::std::result::Result::Ok(all)
@@ -182,9 +201,14 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
                 #(walk.field(#labels, &self.#idents, stored.map(|it| it.map(|it| &it.#idents)));)*
             }
 
+            fn each_unit(&self, walk: &mut ::crdt::internal::Units<#actor>) {
+                #(walk.inside(#units.as_bytes(), &self.#idents);)*
+            }
+
             fn each_change(&self, effect: [&Self; 2], to: &mut ::crdt::internal::Changes) {
                 #(to.field(#shown, &self.#idents, effect.map(|it| &it.#idents));)*
                 effect[0].#unknown.report_retyped(to);
+                ::crdt::Unknown::report_undecodable(effect.map(|it| &it.#unknown), to);
             }
         }
 
@@ -206,6 +230,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
         impl #parameters #accessors #arguments for ::crdt::Edit<'_, #name #arguments> where #bounds {
             #(
                 fn #idents(&mut self) -> ::crdt::Edit<'_, #types> {
+                    #guards
                     self.field(|it| &it.#idents, |it| &mut it.#idents)
                 }
             )*

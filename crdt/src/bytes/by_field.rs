@@ -148,6 +148,10 @@ macro_rules! __bytes_by_field {
         ) {
             $crate::StoreBytes::each_default(&self.$field, stored.map(|it| it.map(|it| &it.$field)), walk);
         }
+
+        fn each_unit(&self, walk: &mut $crate::internal::Units<Self::Actor>) {
+            $crate::StoreBytes::each_unit(&self.$field, walk);
+        }
     };
     (defaults $($field:ident)+) => {
         fn each_default(
@@ -156,6 +160,10 @@ macro_rules! __bytes_by_field {
             walk: &mut $crate::internal::Defaults<'_, Self::Actor>,
         ) {
             $(walk.field(stringify!($field), &self.$field, stored.map(|it| it.map(|it| &it.$field)));)+
+        }
+
+        fn each_unit(&self, walk: &mut $crate::internal::Units<Self::Actor>) {
+            $(walk.inside(stringify!($field).as_bytes(), &self.$field);)+
         }
     };
     (changes $field:ident) => {

@@ -190,6 +190,9 @@ pub enum ChangeKind {
     /// Another version of the app has written the field with another type. The field is unchanged here: see
     /// [`Unknown::retyped`](crate::Unknown::retyped).
     Retyped,
+    /// Another version of the app has changed something here that this one [cannot decode](crate::undecodable). A field that
+    /// [has become undecodable](crate::Unknown::undecodable), or has ceased to be, must be read again.
+    Undecodable,
 }
 
 /// A position in a text, in each unit.
@@ -279,7 +282,15 @@ impl Changes {
     }
 
     pub(crate) fn carry_store<S: StoreBytes>(&mut self, store: &S) {
-        self.carry(Carried::Encoded(xxh3_64(name_of::<S>().as_bytes()), StoreWriter::record(|to| store.write(to))));
+        let mut type_hash = xxh3_64(name_of::<S>().as_bytes());
+        let bytes = StoreWriter::record(|to| {
+            store.write(to);
+            // No type may read them as something else.
+            if to.fields.has_raw_bytes {
+                type_hash = 0;
+            }
+        });
+        self.carry(Carried::Encoded(type_hash, bytes));
     }
 
     pub(crate) fn carry_item<T: ItemBytes>(&mut self, item: &T) {

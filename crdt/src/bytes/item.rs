@@ -8,6 +8,12 @@ use crate::bytes::change::PathSegment;
 ///
 /// In an ascending series, such as the keys of a map, each item is encoded relative to the previous one. An item takes
 /// at least one byte, so the input's length bounds any count that it declares.
+///
+/// Inside a derived struct or a typed document, an item that cannot be decoded is [kept](crate::undecodable).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no encoding as a value",
+    note = "wrap any serde type as `Serde<{Self}>` (feature `serde-values`), as in `LwwRegister<Serde<{Self}>>`"
+)]
 pub trait ItemBytes: Sized {
     /// The name of the type. Types with different encodings must have different names.
     const NAME: &'static str;
@@ -31,6 +37,12 @@ pub trait ItemBytes: Sized {
     #[doc(hidden)]
     fn from_ascii(_bytes: &[u8]) -> Option<Vec<Self>> {
         None
+    }
+
+    /// Returns whether it holds only the bytes of another version's value.
+    #[doc(hidden)]
+    fn is_undecodable(&self) -> bool {
+        false
     }
 
     /// Appends the encoded item. `before`, if given, is smaller.
@@ -214,6 +226,10 @@ fn read_after(before: Option<&[u8]>, from: &mut Reader<'_>) -> Result<Vec<u8>, D
 }
 
 /// A key with an order-preserving, prefix-free encoding, for storage that is sorted by bytes.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no encoding as a key",
+    note = "wrap any serde type as `Serde<{Self}>` (feature `serde-values`), as in `AwSet<Serde<{Self}>>`"
+)]
 pub trait KeyBytes: ItemBytes + Ord + Clone {
     /// Appends the encoded key.
     fn write_key(&self, out: &mut Vec<u8>);

@@ -5,6 +5,8 @@ use causal::{ActorBytes, DecodeError, Dot, DotFun, Reader, Reason};
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::item::key_bytes;
 use crate::bytes::tagged::{NUMBER, VALUES};
+use crate::bytes::undecodable::exact_key;
+use crate::bytes::units::Units;
 use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 use crate::{DotMap, DotStore};
 
@@ -39,6 +41,7 @@ impl<A: ActorBytes, V: PayloadBytes<A>> StoreBytes for DotFun<A, V> {
         if V::IS_NUMBER {
             return to.tagged(NUMBER, self.is_empty(), |to| self.write(to));
         }
+        to.fields.undecodable += self.iter().filter(|(_, payload)| payload.is_undecodable()).count();
         let counted = |payload: &V, to: &mut StoreWriter<A>| to.counted(&StoreWriter::record(|to| payload.write(to)));
         to.tagged(VALUES, self.is_empty(), |to| write_place(self, to, counted));
     }
@@ -47,8 +50,11 @@ impl<A: ActorBytes, V: PayloadBytes<A>> StoreBytes for DotFun<A, V> {
         if V::IS_NUMBER {
             return from.tagged(NUMBER, Self::read);
         }
-        let payload = |record| V::read(&mut StoreReader::record(record)?);
-        from.tagged(VALUES, |from| read_place(from, |from| from.counted(payload)))
+        from.tagged(VALUES, |from| read_place(from, |from| from.counted(V::of_record)))
+    }
+
+    fn each_unit(&self, walk: &mut Units<A>) {
+        if V::IS_NUMBER { walk.exclusive(self, &DotStore::dots(self)) } else { walk.concurrent(self) }
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
@@ -115,6 +121,10 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
         }
     }
 
+    fn each_unit(&self, walk: &mut Units<S::Actor>) {
+        self.iter().for_each(|(key, store)| walk.inside(&key_bytes(key), store));
+    }
+
     fn name(out: &mut String) {
         K::write_type_name(out);
         out.push(':');
@@ -163,11 +173,12 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
+        to.fields.undecodable += self.iter().filter(|(key, _)| key.is_undecodable()).count();
         to.tagged_map(self.iter().map(|(key, store)| (key_bytes(key), store)), S::write_tagged);
     }
 
     fn read_tagged(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {
-        from.tagged_map(K::read_key, S::read_tagged).map(Self::from_iter)
+        from.tagged_map(exact_key::<K>, S::read_tagged).map(Self::from_iter)
     }
 
     fn each_change(&self, [added, removed]: [&Self; 2], to: &mut Changes) {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use causal::{ActorBytes, DecodeError, Reader, Reason};
+use causal::{ActorBytes, DecodeError, Reason};
 
 use crate::bytes::{StoreBytes, StoreReader, StoreWriter, put_counted, type_hash};
 
@@ -36,6 +36,14 @@ pub struct FieldId {
     pub(crate) kind: [u8; 3],
     /// Whether the reader's struct has a field of this name, with another type.
     pub(crate) is_retyped: bool,
+    /// Whether it has this very field, and cannot decode its contents.
+    pub(crate) is_undecodable: bool,
+}
+
+impl FieldId {
+    fn new(name: &[u8], kind: [u8; 3]) -> Self {
+        Self { name: name.into(), kind, is_retyped: false, is_undecodable: false }
+    }
 }
 
 /// A struct's answer to a field that it is offered.
@@ -47,6 +55,8 @@ pub enum FieldUse {
     Unknown,
     /// Its field of that name has another type.
     Retyped,
+    /// It cannot decode it.
+    Undecodable,
 }
 
 type Namer = fn(&mut String);
@@ -70,21 +80,43 @@ impl Kinds {
 /// Decodes the tagged encoding of one type as another.
 #[cfg(feature = "hub")]
 pub(crate) fn convert<S: StoreBytes, T: StoreBytes<Actor = S::Actor>>(store: &S, is_delta: bool) -> Option<T> {
+    decode_again(store, is_delta, Vec::new())
+}
+
+/// Like `convert`, and treats these fields of the outermost struct as undecodable.
+pub(crate) fn decode_again<S, T>(store: &S, is_delta: bool, undecodable: Vec<FieldId>) -> Option<T>
+where
+    S: StoreBytes,
+    T: StoreBytes<Actor = S::Actor>,
+{
     let record = StoreWriter::record(|to| store.write_tagged(to));
-    let from = StoreReader::record(&record).ok()?;
+    let mut from = StoreReader::record(&record).ok()?;
+    from.fields.undecodable = undecodable;
     T::read_tagged(&mut StoreReader { kind: if is_delta { super::FRAGMENT } else { from.kind }, ..from }).ok()
 }
 
+/// The derived structs that a writer has met.
+#[derive(Debug, Default)]
+pub(crate) struct Structs {
+    /// The title of each, and its fields with the hashes of their types.
+    pub(crate) fields: Vec<(&'static str, Vec<(String, [u8; 3])>)>,
+    /// The title of a struct, one of its fields, and the title of a struct in that.
+    pub(crate) places: Vec<(&'static str, String, &'static str)>,
+    /// The title of the one that is being written.
+    current: &'static str,
+}
+
 /// Returns the names of the types of the fields of every struct in a store, or that of a type without a tagged encoding.
-/// The name of a box omits its contents, so each is listed too, after the name of its field.
+/// The name of a box omits its contents, so each is listed too, after the name of its field. Also returns the structs.
 #[cfg(feature = "hub")]
-pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<Vec<String>, String> {
+pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<(Vec<String>, Structs), String> {
     let name_by = |namer: Namer| {
         let mut name = String::new();
         namer(&mut name);
         name
     };
     let mut to = StoreWriter::new(&causal::CausalContext::new());
+    to.fields.structs = Some(Structs::default());
     store.write_tagged(&mut to);
     let mut names: std::collections::BTreeSet<String> = to.fields.kinds.0.iter().map(|(it, _)| name_by(*it)).collect();
     let has_json =
@@ -93,12 +125,13 @@ pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<Vec<String>, String> 
         let id = to.fields.named.get(*field).filter(|id| !has_json(id));
         names.extend(id.map(|id| format!("{}{IN_BOX}{}", String::from_utf8_lossy(&id.name), name_by(*namer))));
     }
-    to.fields.opaque.map_or(Ok(names.into_iter().collect()), |namer| Err(name_by(namer)))
+    let structs = to.fields.structs.unwrap_or_default();
+    to.fields.opaque.map_or(Ok((names.into_iter().collect(), structs)), |namer| Err(name_by(namer)))
 }
 
 /// The fields that a writer has named so far.
 #[derive(Debug, Default)]
-pub(super) struct FieldWriter {
+pub(crate) struct FieldWriter {
     named: Vec<FieldId>,
     kinds: Kinds,
     /// A type that was written without a tagged encoding.
@@ -107,6 +140,12 @@ pub(super) struct FieldWriter {
     current: Option<usize>,
     /// The types inside the boxes that were written, each with the number of its field.
     boxes: Vec<(usize, Namer)>,
+    /// Set if the structs are to be described.
+    structs: Option<Structs>,
+    /// The number of undecodable values that were written.
+    pub(crate) undecodable: usize,
+    /// Whether one was written without its length, so that nothing can read the output.
+    pub(super) has_raw_bytes: bool,
 }
 
 /// The fields that a reader has met so far.
@@ -115,6 +154,8 @@ pub(super) struct FieldReader {
     named: Vec<Arc<FieldId>>,
     kinds: Kinds,
     nesting: u16,
+    /// The fields of the current struct that are not to be decoded.
+    undecodable: Vec<FieldId>,
 }
 
 /// The most different fields in one encoding, so that finding one stays quick.
@@ -182,7 +223,7 @@ impl<A: ActorBytes> StoreWriter<A> {
         let number = self.fields.named.iter().position(|id| id.kind == kind && *id.name == *name);
         self.varint(number.unwrap_or(known) as u64 + 1);
         if number.is_none() {
-            self.fields.named.push(FieldId { name: name.into(), kind, is_retyped: false });
+            self.fields.named.push(FieldId::new(name, kind));
             self.counted(name);
             self.out.extend(kind);
         }
@@ -194,6 +235,26 @@ impl<A: ActorBytes> StoreWriter<A> {
             self.out.truncate(start);
             self.fields.named.truncate(known);
         }
+    }
+
+    /// Writes a derived struct, which has a title and these fields.
+    pub(crate) fn in_struct<'n>(
+        &mut self,
+        title: &'static str,
+        fields: impl Iterator<Item = (&'n str, [u8; 3])>,
+        write: impl FnOnce(&mut Self),
+    ) {
+        let FieldWriter { structs: Some(structs), current, named, .. } = &mut self.fields else { return write(self) };
+        let outer = std::mem::replace(&mut structs.current, title);
+        let field = String::from_utf8_lossy(current.and_then(|at| named.get(at)).map_or(&[], |id| &id.name));
+        if !structs.places.iter().any(|it| (it.0, it.1.as_str(), it.2) == (outer, &field, title)) {
+            structs.places.push((outer, field.into_owned(), title));
+        }
+        if structs.fields.iter().all(|(known, _)| *known != title) {
+            structs.fields.push((title, fields.map(|(name, kind)| (name.to_owned(), kind)).collect()));
+        }
+        write(self);
+        self.fields.structs.iter_mut().for_each(|structs| structs.current = outer);
     }
 
     /// Notes that a box with an `S` is written.
@@ -243,7 +304,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
     /// Reads a map that [`StoreWriter::tagged_map`] wrote.
     pub(crate) fn tagged_map<K, S: crate::DotStore>(
         &mut self,
-        key_of: impl Fn(&mut Reader<'_>) -> Result<K, DecodeError>,
+        key_of: impl Fn(&[u8]) -> Result<K, DecodeError>,
         read: impl Fn(&mut Self) -> Result<S, DecodeError>,
     ) -> Result<Vec<(K, S)>, DecodeError> {
         self.tagged(MAP, |from| from.map_entries(key_of, read))
@@ -252,13 +313,13 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
     /// Reads such a map after its tag.
     pub(crate) fn map_entries<K, S: crate::DotStore>(
         &mut self,
-        key_of: impl Fn(&mut Reader<'_>) -> Result<K, DecodeError>,
+        key_of: impl Fn(&[u8]) -> Result<K, DecodeError>,
         read: impl Fn(&mut Self) -> Result<S, DecodeError>,
     ) -> Result<Vec<(K, S)>, DecodeError> {
         let (mut entries, mut before) = (Vec::new(), None);
         for _ in 0..self.varint()? {
             let bytes: Vec<u8> = self.item(before.as_ref())?;
-            let key = key_of(&mut Reader::new(&bytes)).map_err(|why| self.refuse(why.reason))?;
+            let key = key_of(&bytes).map_err(|why| self.refuse(why.reason))?;
             let store = read(self)?;
             if !self.is_delta() && store.is_bottom() {
                 return Err(self.refuse(Reason::NotCanonical));
@@ -280,7 +341,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
                 if name.len() > NAME_BYTES || self.fields.named.len() == MAX_FIELDS {
                     return Err(self.refuse(Reason::Overflow));
                 }
-                let id = FieldId { name: name.into(), kind: self.from.array()?, is_retyped: false };
+                let id = FieldId::new(name, self.from.array()?);
                 self.fields.named.push(Arc::new(id));
             }
             let id = usize::try_from(number).ok().and_then(|number| self.fields.named.get(number));
@@ -298,6 +359,26 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         }
         *field = S::read_tagged(self)?;
         Ok(FieldUse::Read)
+    }
+
+    /// Like [`Self::field`], but leaves a field that it cannot decode to [`Unknown`](crate::Unknown).
+    #[doc(hidden)]
+    pub fn field_if_decodable<S>(&mut self, id: &FieldId, field: &mut S) -> Result<FieldUse, DecodeError>
+    where
+        S: StoreBytes<Actor = A>,
+    {
+        if self.fields.undecodable.iter().any(|it| (&it.name, it.kind) == (&id.name, id.kind)) {
+            return Ok(FieldUse::Undecodable);
+        }
+        let start = (self.from.clone(), self.last.clone(), self.stamp);
+        let (named, outer) = (self.fields.named.len(), std::mem::take(&mut self.fields.undecodable));
+        let outcome = self.field(id, field).unwrap_or(FieldUse::Undecodable);
+        self.fields.undecodable = outer;
+        if outcome == FieldUse::Undecodable {
+            (self.from, self.last, self.stamp) = start;
+            self.fields.named.truncate(named);
+        }
+        Ok(outcome)
     }
 
     /// Leaves a field to [`Unknown`](crate::Unknown).

@@ -1,8 +1,9 @@
-//! The binary encoding of floats, options, tuples, UUIDs and serde types.
+//! The binary encoding of floats, sizes, lists of strings, options, tuples, UUIDs and serde types.
 
-use causal::{DecodeError, Reader};
+use causal::{DecodeError, Reader, Reason};
 
-use crate::bytes::{ItemBytes, KeyBytes};
+use crate::PathSegment;
+use crate::bytes::{ItemBytes, KeyBytes, put_varint};
 
 macro_rules! floats {
     ($($type:ty),*) => {$(
@@ -23,6 +24,56 @@ macro_rules! floats {
 
 floats!(f32, f64);
 
+macro_rules! sizes {
+    ($($type:ty as $wide:ty),*) => {$(
+        /// As its 64 bits, on every platform.
+        impl ItemBytes for $type {
+            const NAME: &'static str = <$wide>::NAME;
+            const IS_VARINT: bool = true;
+
+            fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {
+                (*self as $wide).write_item(before.map(|before| *before as $wide).as_ref(), out);
+            }
+
+            fn read_item(before: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                let wide = <$wide>::read_item(before.map(|before| *before as $wide).as_ref(), from)?;
+                wide.try_into().map_err(|_| from.refuse(Reason::Overflow))
+            }
+        }
+
+        /// As its 64 bits, on every platform.
+        impl KeyBytes for $type {
+            fn write_key(&self, out: &mut Vec<u8>) {
+                (*self as $wide).write_key(out);
+            }
+
+            fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                <$wide>::read_key(from)?.try_into().map_err(|_| from.refuse(Reason::Overflow))
+            }
+
+            fn path_segment(&self) -> PathSegment {
+                (*self as $wide).path_segment()
+            }
+        }
+    )*};
+}
+
+sizes!(usize as u64, isize as i64);
+
+/// Their number, and the strings.
+impl ItemBytes for Vec<String> {
+    const NAME: &'static str = "texts";
+
+    fn write_item(&self, _: Option<&Self>, out: &mut Vec<u8>) {
+        put_varint(self.len() as u64, out);
+        self.iter().for_each(|text| text.write_item(None, out));
+    }
+
+    fn read_item(_: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        (0..from.varint()?).map(|_| String::read_item(None, from)).collect()
+    }
+}
+
 /// One byte, 0 or 1.
 impl KeyBytes for bool {
     fn write_key(&self, out: &mut Vec<u8>) {
@@ -41,7 +92,7 @@ impl KeyBytes for char {
     }
 
     fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Self::from_u32(u32::read_key(from)?).ok_or(from.refuse(causal::Reason::NotText))
+        Self::from_u32(u32::read_key(from)?).ok_or(from.refuse(Reason::NotText))
     }
 }
 
@@ -147,8 +198,8 @@ impl KeyBytes for uuid::Uuid {
         from.array().map(Self::from_bytes)
     }
 
-    fn path_segment(&self) -> crate::PathSegment {
-        crate::PathSegment::Name(self.to_string())
+    fn path_segment(&self) -> PathSegment {
+        PathSegment::Name(self.to_string())
     }
 }
 

@@ -47,6 +47,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
 
     /// Shows the defaults on a state that has replaced the stored one, and tells the subscribers.
     pub(crate) fn publish_replacement(&mut self, has_changed: bool, is_local: bool) {
+        self.jumps += 1;
         let had_defaults = self.defaults.as_mut().is_some_and(|defaults| !defaults.reset().is_empty());
         let Self { defaults, replica, history, .. } = self;
         let has_defaults = defaults.as_mut().is_some_and(|it| it.update(replica.state(), &history.version));

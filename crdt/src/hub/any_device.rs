@@ -10,6 +10,7 @@ use std::time::UNIX_EPOCH;
 
 use serde_json::Value;
 
+pub use crate::durable::mirror::Mirror;
 use crate::hub::{Content, Device, DeviceError, Peer, Secret, Status};
 use crate::{ChangeEvent, DotStore as _, Json, Loaded, OpenError, Storage};
 
@@ -41,8 +42,20 @@ pub(super) fn open<C: Content + Send + 'static>(
     storage: AnyStorage,
     random: Random,
 ) -> Result<Box<dyn AnyDevice>, OpenError> {
-    let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
     Ok(Box::new(Device::<_, C>::open_as(storage, clock, random)?))
+}
+
+fn clock() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)
+}
+
+/// Turns a plain replica into a device's copy. `emptied` is the same storage as `plain`, but loads nothing.
+///
+/// # Errors
+/// [`OpenError`]. The storage has one of the two then.
+pub fn adopt<C: Content>(plain: AnyStorage, emptied: AnyStorage, random: Random) -> Result<(), OpenError> {
+    let state = C::plain_state(plain)?;
+    Ok(Device::<_, C>::open_as(emptied, clock, random)?.adopt(state).map_err(io::Error::other)?)
 }
 
 macro_rules! any_device {

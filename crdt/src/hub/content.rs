@@ -4,7 +4,7 @@ use causal::{ActorId, CausalContext};
 
 use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
 use crate::kernel::rebase::Rebase;
-use crate::{Counter, DotStore, Edit, Error, Json, OpenError, StoreBytes};
+use crate::{Counter, DotStore, Edit, Error, Json, OpenError, State, StoreBytes};
 
 /// The contents of a document: [`Json`], or a type of the app as [`Typed`](super::Typed).
 #[expect(private_bounds, reason = "only this crate implements it")]
@@ -24,6 +24,18 @@ pub trait Content: Synced {
 
     /// Returns the value as a node shows it.
     fn to_json(&self) -> serde_json::Value;
+
+    /// Records what a node needs to know of contents that were written without one.
+    #[doc(hidden)]
+    fn describe(_place: &mut Edit<'_, Self>) -> Result<(), Error<ActorId>> {
+        Ok(())
+    }
+
+    /// Returns the state of a `Durable` with that store, which has never had a node.
+    #[doc(hidden)]
+    fn plain_state(storage: AnyStorage) -> Result<State<Self>, OpenError> {
+        crate::hub::device::adoption::plain_state(storage)
+    }
 
     /// Opens a device with these contents. A type without parameters overrides this, so that its device is compiled here.
     #[doc(hidden)]

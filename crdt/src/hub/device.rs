@@ -1,5 +1,6 @@
 //! [`Device`], an app's replica of one document.
 
+pub(super) mod adoption;
 mod holders;
 mod link;
 
@@ -12,6 +13,7 @@ use causal::ActorId;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use crate::durable::mirror::Mirror;
 use crate::hub::content::Content;
 use crate::hub::device::link::Link;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
@@ -39,6 +41,21 @@ pub enum Status {
     /// The document cannot sync now.
     Failed(Problem),
 }
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Offline => f.write_str("no node has answered"),
+            Self::Syncing => f.write_str("edits are still on their way"),
+            Self::Synced => f.write_str("synced"),
+            Self::Deleted => f.write_str("the document was deleted"),
+            Self::Failed(problem) => problem.fmt(f),
+        }
+    }
+}
+
+/// A wait for [`Status::Synced`] fails with the status that it has ended in.
+impl std::error::Error for Status {}
 
 /// Another device that has the document open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +112,8 @@ pub struct Device<T, C: Content = Json> {
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
     link: Option<Link<C>>,
+    /// The mirror that was last returned.
+    spare: Option<Mirror<C>>,
 }
 
 fn lock(secrets: &Mutex<Vec<Secret>>) -> MutexGuard<'_, Vec<Secret>> {
@@ -151,7 +170,8 @@ impl<T: Storage, C: Content> Device<T, C> {
             return Err(OpenError::OtherType { storage: name });
         }
         let (confirmed, presence) = (note.confirmed, Vec::new());
-        let mut device = Self { durable, note, drawn, presence, prefers_patch: false, confirmed, link: None };
+        let mut device =
+            Self { durable, note, drawn, presence, prefers_patch: false, confirmed, link: None, spare: None };
         device.save_note();
         Ok(device)
     }
@@ -250,14 +270,39 @@ impl<T: Storage, C: Content> Device<T, C> {
         )
     }
 
+    /// Runs a migration, as [`Durable::migrate`] does.
+    ///
+    /// # Errors
+    /// Those of [`Self::try_edit`].
+    pub fn migrate<E: From<Error<ActorId>> + From<DeviceError>>(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        self.editable()?.migrate(name, |old, place| C::edit(place, |value| change(old.value(), value)))
+    }
+
+    /// Returns a copy of the contents. That costs only the changes since the last one that was [returned](Self::return_mirror).
+    #[doc(hidden)]
+    pub fn lend_mirror(&mut self) -> Mirror<C> {
+        self.durable.mirror(self.spare.take())
+    }
+
+    #[doc(hidden)]
+    pub fn return_mirror(&mut self, mirror: Mirror<C>) {
+        self.spare = Some(mirror);
+    }
+
     /// Repairs what the merges of others' edits with its unsent ones require. All else is left to the node, so that a device
     /// that has not edited never writes.
     fn repair(&mut self) -> Result<(), Error<ActorId>> {
-        if self.unsent() > 0 && !self.note.is_deleted && !self.note.is_deleting {
+        let is_editable = !self.note.is_deleted && !self.note.is_deleting;
+        if is_editable && self.unsent() > 0 {
             return self.durable.repair();
         }
         *self.durable.findings() = Findings::default();
-        Ok(())
+        // A node cannot compare the runs of a migration, because it may lack the type.
+        if is_editable && self.count_own(self.version()) > 0 { self.durable.remove_rivals() } else { Ok(()) }
     }
 
     /// Reverts the latest edit, as [`Durable::undo`] does.

@@ -4,23 +4,29 @@
 //! structure, so a node merges it as [`Unknown`] fields. `types` has the names of the fields' types, which a node needs only
 //! to show the values. Both fields carry the hash of the value's type, so `types` tells that type even if the value is empty.
 
-use causal::{ActorId, CausalContext, DecodeError};
+use causal::{ActorId, CausalContext, DecodeError, Hlc};
 use serde_json::Value;
 
-use crate::bytes::change::Changes;
+use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::defaults::Defaults;
 use crate::bytes::tagged::{FieldUse, convert, types_in};
+use crate::bytes::units::Units;
 use crate::bytes::{name_hash, type_hash};
 use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
 use crate::hub::content::{Content, Synced};
+use crate::hub::device::adoption::plain_state;
 use crate::kernel::rebase::Rebase;
 use crate::kernel::undo::Renames;
-use crate::types::unknown::view::{Siblings, Viewer};
+use crate::types::unknown::schema;
+use crate::types::unknown::view::{Siblings, view};
 use crate::{
-    AwSet, Counter, DotStore, Edit, Error, OpenError, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store,
+    AwSet, Counter, DotStore, Edit, Error, OpenError, State, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store,
 };
 
 const VALUE: &str = "value";
 const TYPES: &str = "types";
+/// The label of the types in a path. No field of the value has it.
+const TYPES_LABEL: &str = "\0types";
 
 type Types = AwSet<ActorId, String>;
 
@@ -38,12 +44,13 @@ pub struct Untyped {
     fields: Unknown,
 }
 
-impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
+impl<S: StoreBytes<Actor = ActorId>> DotStore for Typed<S> {
     type Actor = ActorId;
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies renamed repairs removed_by);
+    crate::__by_field!(@versioned unknown { value types unknown });
+    crate::__by_field!({ value types unknown } agrees shows clear copies renamed repairs removed_by);
 
     /// The names stay, because the edits of others may need them.
     fn revert(
@@ -57,7 +64,17 @@ impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
 
 impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
     crate::__bytes_by_field!(derived);
-    crate::__bytes_by_field!(defaults value types);
+
+    /// The value has the paths of a plain replica, so its defaults and migrations keep their dots when a device adopts that.
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut Defaults<'_, ActorId>) {
+        self.value.each_default(stored.map(|it| it.map(|it| &it.value)), walk);
+        walk.field(TYPES_LABEL, &self.types, stored.map(|it| it.map(|it| &it.types)));
+    }
+
+    fn each_unit(&self, walk: &mut Units<ActorId>) {
+        self.value.each_unit(walk);
+        walk.inside(TYPES_LABEL.as_bytes(), &self.types);
+    }
 
     fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {
         let kind = to.kind_of::<S>();
@@ -70,7 +87,7 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
     fn read_tagged(from: &mut StoreReader<'_, ActorId>) -> Result<Self, DecodeError> {
         let (mut value, mut types) = Default::default();
         let unknown = Unknown::read_with(from, |from, name, id| match name {
-            b"value" => from.field(id, &mut value),
+            b"value" => from.field_if_decodable(id, &mut value),
             b"types" if id.kind == type_hash::<S>() => {
                 types = Types::read_tagged(from)?;
                 Ok(FieldUse::Read)
@@ -81,6 +98,9 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        if effect.iter().any(|it| it.unknown.undecodable().next().is_some()) {
+            to.push(ChangeKind::Undecodable);
+        }
         self.value.each_change(effect.map(|it| &it.value), to);
     }
 
@@ -104,26 +124,56 @@ impl<S: StoreBytes<Actor = ActorId>> Content for Typed<S> {
         place: &mut Edit<'_, Self>,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
+        Unknown::guard(place, |it| &it.unknown, VALUE);
         let result = change(&mut place.field(|it| &it.value, |it| &mut it.value))?;
-        let refusal = |name| format!("a node cannot merge `{name}`: implement its `write_tagged` and `read_tagged`");
-        let names = types_in(&*place.delta).map_err(|name| Error::Records(refusal(name)))?;
-        // A replica without the type reads fewer levels than an edit can reach.
-        convert::<_, Untyped>(&*place.delta, true).ok_or(Error::TooDeep)?;
-        let (known, has_added) = (place.base.map(|it| &it.types), !place.delta.value.is_bottom());
-        for name in names.into_iter().filter(|name| has_added && known.is_none_or(|known| !known.contains(name))) {
-            place.field(|it| &it.types, |it| &mut it.types).add(name)?;
+        let mut names = place.delta.names()?;
+        if place.delta.value.is_bottom() {
+            return Ok(result);
         }
+        if place.now() == Hlc(0) {
+            // Defaults must have the bytes of 0.3.0, which are their identity there.
+            names.retain(|name| !schema::is_entry(name));
+        } else if let Some(base) = place.base.filter(|base| !base.types.iter().any(|name| schema::is_entry(name)))
+            && names.iter().any(|name| schema::is_entry(name))
+        {
+            names.extend(base.names()?);
+        }
+        Self::add_names(place, names)?;
         Ok(result)
     }
 
+    fn describe(place: &mut Edit<'_, Self>) -> Result<(), Error<ActorId>> {
+        Self::add_names(place, place.base.map(Self::names).transpose()?.unwrap_or_default())
+    }
+
+    /// It shows the empty fields of this version of the app.
     fn to_json(&self) -> Value {
-        self.untyped(false).to_json()
+        self.untyped(false).view_with(self.names().ok()).0
+    }
+
+    fn plain_state(storage: AnyStorage) -> Result<State<Self>, OpenError> {
+        let plain = plain_state::<S>(storage)?;
+        Ok(State::from_parts(Self { value: S::clone(&plain), ..Self::default() }, plain.context().clone()))
     }
 }
 
 impl<S: StoreBytes<Actor = ActorId>> Typed<S> {
     fn untyped(&self, is_delta: bool) -> Untyped {
         convert(self, is_delta).expect("an edit refuses what cannot be read without its type")
+    }
+
+    /// Returns the names that a node needs to show the contents. Fails if a node could not merge them.
+    fn names(&self) -> Result<Vec<String>, Error<ActorId>> {
+        let refusal = |name| format!("a node cannot merge `{name}`: implement its `write_tagged` and `read_tagged`");
+        let (names, structs) = types_in(self).map_err(|name| Error::Records(refusal(name)))?;
+        // A replica without the type reads fewer levels than an edit can reach.
+        convert::<_, Untyped>(self, true).ok_or(Error::TooDeep)?;
+        Ok([names, schema::entries(&structs)].concat())
+    }
+
+    fn add_names(place: &mut Edit<'_, Self>, mut names: Vec<String>) -> Result<(), Error<ActorId>> {
+        names.retain(|name| place.base.is_none_or(|base| !base.types.contains(name)));
+        names.into_iter().try_for_each(|name| place.field(|it| &it.types, |it| &mut it.types).add(name))
     }
 }
 
@@ -167,9 +217,16 @@ impl StoreBytes for Untyped {
 impl Untyped {
     /// Returns the value as JSON, and the places that have several values. O(n).
     pub(super) fn view(&self) -> (Value, Vec<Siblings>) {
-        let types: Vec<Types> = self.fields.fields_as(TYPES).map(|(_, names)| names).collect();
-        let mut viewer = Viewer::new(types.iter().flat_map(AwSet::iter).map(String::as_str));
-        (viewer.field(&self.fields, VALUE.as_bytes()), viewer.siblings)
+        self.view_with(None)
+    }
+
+    /// Like [`Self::view`]. The structs among an app's own names take the place of the document's.
+    fn view_with(&self, own: Option<Vec<String>>) -> (Value, Vec<Siblings>) {
+        let types: Vec<([u8; 3], Types)> = self.fields.fields_as(TYPES).collect();
+        let stored = types.iter().flat_map(|(_, names)| names.iter());
+        let stored = stored.filter(|name| own.is_none() || !schema::is_entry(name));
+        let names: Vec<&str> = stored.chain(own.iter().flatten()).map(String::as_str).collect();
+        view(&self.fields, VALUE, types.first().map(|(kind, _)| *kind), &names)
     }
 }
 

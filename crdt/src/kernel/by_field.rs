@@ -48,6 +48,31 @@ macro_rules! dot_store {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __by_field {
+    // For a struct whose `Unknown` may hold its own fields, because they are undecodable.
+    (@versioned $unknown:ident { $($field:ident)+ }) => {
+        $crate::__by_field!(@versioned $unknown { $($field)+ } join false);
+        $crate::__by_field!(@versioned $unknown { $($field)+ } join_delta false);
+        $crate::__by_field!(@versioned $unknown { $($field)+ } group true);
+        $crate::__by_field!({ $($field)+ } dots garbage);
+
+        fn each_stray(&self, other: &Self, visit: &mut $crate::internal::VisitRun<'_, Self::Actor>) {
+            $crate::Unknown::compare_structs([self, other], |it| &it.$unknown, visit, |ours, other, visit| {
+                $($crate::DotStore::each_stray(&ours.$field, &other.$field, visit);)+
+            });
+        }
+    };
+    (@versioned $unknown:ident { $($field:ident)+ } $join:ident $is_delta:literal) => {
+        fn $join(
+            &mut self,
+            own: &$crate::causal::CausalContext<Self::Actor>,
+            other: &Self,
+            theirs: &$crate::causal::CausalContext<Self::Actor>,
+        ) {
+            $crate::Unknown::join_structs(self, $is_delta, other, |it| &it.$unknown, |ours, other| {
+                $($crate::DotStore::$join(&mut ours.$field, own, &other.$field, theirs);)+
+            });
+        }
+    };
     ($fields:tt $method:ident $($more:ident)+) => {
         $crate::__by_field!($fields $method);
         $($crate::__by_field!($fields $more);)+
@@ -59,8 +84,9 @@ macro_rules! __by_field {
         }
     };
     ({ $($field:ident)+ } visitors) => {
-        $crate::__by_field!({ $($field)+ } walks);
-
+        $crate::__by_field!({ $($field)+ } walks garbage);
+    };
+    ({ $($field:ident)+ } garbage) => {
         fn each_garbage(
             &self,
             cut: &$crate::internal::Cut<Self::Actor>,
@@ -70,6 +96,13 @@ macro_rules! __by_field {
         }
     };
     ({ $($field:ident)+ } walks) => {
+        $crate::__by_field!({ $($field)+ } dots);
+
+        fn each_stray(&self, other: &Self, visit: &mut $crate::internal::VisitRun<'_, Self::Actor>) {
+            $($crate::DotStore::each_stray(&self.$field, &other.$field, visit);)+
+        }
+    };
+    ({ $($field:ident)+ } dots) => {
         fn is_bottom(&self) -> bool {
             $($crate::DotStore::is_bottom(&self.$field))&&+
         }
@@ -80,10 +113,6 @@ macro_rules! __by_field {
 
         fn each_waiting(&self, visit: &mut dyn FnMut(&$crate::causal::Dot<Self::Actor>)) {
             $($crate::DotStore::each_waiting(&self.$field, visit);)+
-        }
-
-        fn each_stray(&self, other: &Self, visit: &mut $crate::internal::VisitRun<'_, Self::Actor>) {
-            $($crate::DotStore::each_stray(&self.$field, &other.$field, visit);)+
         }
 
         fn latest(&self) -> $crate::causal::Hlc {

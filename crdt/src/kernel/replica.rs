@@ -436,7 +436,7 @@ impl<S: DotStore> Replica<S> {
     }
 }
 
-fn draft<S: DotStore, R, E: From<Error<S::Actor>>>(
+pub(crate) fn draft<S: DotStore, R, E: From<Error<S::Actor>>>(
     base: &S,
     session: &mut Session<S::Actor>,
     change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,

@@ -242,7 +242,7 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         if DotFun::join(self, own, other, theirs).is_err() {
             debug_assert!(self.agrees(other).is_ok(), "joined without asking whether the payloads agree");
-            // A payload that both hold is unequal to itself.
+            // Without assertions, our payload stays.
             self.retain(|dot, _| other.get(dot).is_some() || !theirs.contains(dot));
             let news = other.iter().filter(|(dot, _)| !own.contains(dot));
             news.for_each(|(dot, value)| self.insert(dot.clone(), value.clone()));

@@ -67,15 +67,17 @@ impl<S: DotStore> PartialEq for Boxed<S> {
 
 impl<S: DotStore> Eq for Boxed<S> where S: Eq {}
 
+impl<S> Boxed<S> {
+    pub(crate) fn store(&self) -> Option<&S> {
+        self.store.as_deref()
+    }
+}
+
 impl<S: DotStore> Boxed<S> {
     /// Returns the inner store, if it has visible contents.
     #[must_use]
     pub fn get(&self) -> Option<&S> {
         self.store().filter(|store| store.shows())
-    }
-
-    pub(crate) fn store(&self) -> Option<&S> {
-        self.store.as_deref()
     }
 
     pub(crate) fn or_empty(&self) -> Cow<'_, S> {

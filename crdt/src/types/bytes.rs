@@ -7,6 +7,8 @@ use causal::{ActorBytes, DecodeError, Dot, DotFun, Hlc, MAX_COUNTER, Reader, Rea
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::item::key_bytes;
 use crate::bytes::tagged::BOX;
+use crate::bytes::undecodable::exact_key;
+use crate::bytes::units::Units;
 use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 use crate::sequence::rope::{PageItem, Rope};
 use crate::types::register::{Held, Stamped};
@@ -25,10 +27,20 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Held<V
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
         from.item(None).map(Held)
     }
+
+    fn is_undecodable(&self) -> bool {
+        self.0.is_undecodable()
+    }
 }
 
 /// The stamp, then the value.
 impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Stamped<V> {
+    const IS_STAMPED: bool = true;
+
+    fn is_undecodable(&self) -> bool {
+        self.value.is_undecodable()
+    }
+
     fn name(out: &mut String) {
         out.push('@');
         V::write_type_name(out);
@@ -282,6 +294,10 @@ impl<A: ActorBytes, M: KeyBytes> StoreBytes for ZSet<A, M> {
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
         self.scores().each_change(effect.map(Self::scores), to);
     }
+
+    fn each_unit(&self, walk: &mut Units<A>) {
+        self.scores().each_unit(walk);
+    }
 }
 
 impl<M: KeyBytes> PageItem for Scored<M> {
@@ -346,6 +362,10 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
 
     fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, S::Actor>) {
         self.store().into_iter().for_each(|store| store.each_default(stored.map(|it| it?.store()), walk));
+    }
+
+    fn each_unit(&self, walk: &mut Units<S::Actor>) {
+        self.store().into_iter().for_each(|store| store.each_unit(walk));
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
@@ -461,9 +481,10 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> StoreBytes for Log<A, V> {
 
     /// An entry may be under another actor than its dot's, if an app that does not know the log has restored it.
     fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        let actors =
-            |from: &mut StoreReader<'_, A>| from.tagged_map(A::read, DotFun::read_tagged).map(DotMap::from_iter);
-        from.tagged_map(|key| u64::read_key(key).map(Hlc), actors).map(|all| Self::of(all.into_iter().collect()))
+        let actors = |from: &mut StoreReader<'_, A>| {
+            from.tagged_map(|key| A::read(&mut Reader::new(key)), DotFun::read_tagged).map(DotMap::from_iter)
+        };
+        from.tagged_map(|key| exact_key(key).map(Hlc), actors).map(|all| Self::of(all.into_iter().collect()))
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {

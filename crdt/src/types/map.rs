@@ -216,4 +216,14 @@ impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, AwMap<K, S>> {
     pub fn remove(&mut self, key: impl Into<K>) -> Result<(), Error<S::Actor>> {
         self.at(key).clear()
     }
+
+    /// Returns whether a key has visible contents, including this edit's changes. O(log n + their size).
+    pub fn contains(&mut self, key: impl Into<K>) -> bool {
+        self.get(key).is_some()
+    }
+
+    /// Returns a copy of the value under a key, including this edit's changes. O(log n + its size).
+    pub fn get(&mut self, key: impl Into<K>) -> Option<S> {
+        Some(self.at(key).current()).filter(S::shows)
+    }
 }

@@ -1,7 +1,9 @@
 //! Registers: multi-value, last-writer-wins, maximum and minimum.
 
 use causal::{Actor, ActorBytes, Dot, DotFun, Hlc};
+use smallvec::SmallVec;
 
+use crate::bytes::undecodable::Decoded;
 use crate::{Edit, Error, ItemBytes, Payload};
 use crate::{dot_store, store_bytes};
 
@@ -34,7 +36,7 @@ impl<A, V: Clone + PartialEq> Payload<A> for Held<V> {}
 /// | `set(value)` | like `write`, for anything that converts into the value |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MvRegister<A, V> {
-    live: DotFun<A, Held<V>>,
+    live: DotFun<A, Decoded<Held<V>>>,
 }
 
 impl<A, V> Default for MvRegister<A, V> {
@@ -43,20 +45,21 @@ impl<A, V> Default for MvRegister<A, V> {
     }
 }
 
-dot_store!(MvRegister<A: Actor, V> by A, where [V: Clone + PartialEq] { live: DotFun<A, Held<V>> });
+dot_store!(MvRegister<A: Actor, V> by A, where [V: Clone + PartialEq] { live: DotFun<A, Decoded<Held<V>>> });
 store_bytes!(MvRegister<A: ActorBytes, V> by A, "mv-register", where [V: ItemBytes + Clone + PartialEq] {
-    live: DotFun<A, Held<V>>
+    live: DotFun<A, Decoded<Held<V>>>
 });
 
 impl<A: Actor, V> MvRegister<A, V> {
-    /// Returns the siblings, by ascending dot.
+    /// Returns the siblings, by ascending dot, without those that are [undecodable](crate::undecodable).
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> + '_ {
-        self.live.iter().map(|(_, held)| &held.0)
+        self.siblings().map(|(_, value)| value)
     }
 
     /// Returns the siblings with their dots, ascending.
     pub fn siblings(&self) -> impl ExactSizeIterator<Item = (&Dot<A>, &V)> + '_ {
-        self.live.iter().map(|(dot, held)| (dot, &held.0))
+        let decoded = self.live.iter().filter_map(|(dot, held)| Some((dot, &held.get()?.0)));
+        decoded.collect::<SmallVec<[_; 4]>>().into_iter()
     }
 }
 
@@ -67,7 +70,7 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, MvRegister<A, V>> {
     /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
-        live.replace(Held(value)).map(drop)
+        live.replace(Decoded::Value(Held(value))).map(drop)
     }
 
     /// Like [`Self::write`], for anything that converts into the value.
@@ -121,7 +124,7 @@ pub(crate) fn last<A: Actor, V>(live: &DotFun<A, Stamped<V>>) -> Option<&Stamped
 /// | `set(value)` | like `write`, for anything that converts into the value |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LwwRegister<A, V> {
-    live: DotFun<A, Stamped<V>>,
+    live: DotFun<A, Decoded<Stamped<V>>>,
 }
 
 impl<A, V> Default for LwwRegister<A, V> {
@@ -130,22 +133,26 @@ impl<A, V> Default for LwwRegister<A, V> {
     }
 }
 
-dot_store!(LwwRegister<A: Actor, V> by A, where [V: Clone + PartialEq] { live: DotFun<A, Stamped<V>> });
+dot_store!(LwwRegister<A: Actor, V> by A, where [V: Clone + PartialEq] { live: DotFun<A, Decoded<Stamped<V>>> });
 store_bytes!(LwwRegister<A: ActorBytes, V> by A, "lww-register", where [V: ItemBytes + Clone + PartialEq] {
-    live: DotFun<A, Stamped<V>>
+    live: DotFun<A, Decoded<Stamped<V>>>
 });
 
 impl<A: Actor, V> LwwRegister<A, V> {
-    /// Returns the winning value, if any.
+    fn winner(&self) -> Option<&Decoded<Stamped<V>>> {
+        self.live.iter().max_by_key(|(dot, write)| (write.at(|it| it.at), *dot)).map(|(_, write)| write)
+    }
+
+    /// Returns the winning value, unless there is none or it is [undecodable](crate::undecodable).
     #[must_use]
     pub fn value(&self) -> Option<&V> {
-        last(&self.live).map(|stamped| &stamped.value)
+        self.winner()?.get().map(|stamped| &stamped.value)
     }
 
     /// Returns the timestamp of the winning value.
     #[must_use]
     pub fn at(&self) -> Option<Hlc> {
-        last(&self.live).map(|stamped| stamped.at)
+        self.winner().map(|write| write.at(|it| it.at))
     }
 }
 
@@ -157,7 +164,7 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, LwwRegister<A, V>> {
     pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
         let stamped = Stamped { at: self.now(), value };
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
-        live.replace(stamped).map(drop)
+        live.replace(Decoded::Value(stamped)).map(drop)
     }
 
     /// Like [`Self::write`], for anything that converts into the value.
@@ -174,7 +181,7 @@ macro_rules! extreme_register {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name<A, V> {
-            live: DotFun<A, Held<V>>,
+            live: DotFun<A, Decoded<Held<V>>>,
         }
 
         impl<A, V> Default for $name<A, V> {
@@ -183,15 +190,16 @@ macro_rules! extreme_register {
             }
         }
 
-        dot_store!($name<A: Actor, V> by A, where [V: Clone + Ord] { live: DotFun<A, Held<V>> });
+        dot_store!($name<A: Actor, V> by A, where [V: Clone + Ord] { live: DotFun<A, Decoded<Held<V>>> });
 
-        store_bytes!($name<A: ActorBytes, V> by A, $title, where [V: ItemBytes + Clone + Ord] { live: DotFun<A, Held<V>> });
+        store_bytes!($name<A: ActorBytes, V> by A, $title, where [V: ItemBytes + Clone + Ord] { live: DotFun<A, Decoded<Held<V>>> });
 
         impl<A: Actor, V: Ord> $name<A, V> {
-            /// Returns the value, if any.
+            /// Returns the value, unless there is none or one of its writes is [undecodable](crate::undecodable).
             #[must_use]
             pub fn value(&self) -> Option<&V> {
-                self.live.iter().map(|(_, held)| &held.0).$best()
+                let values = self.live.iter().map(|(_, held)| held.get().map(|held| &held.0));
+                if values.clone().all(|value| value.is_some()) { values.flatten().$best() } else { None }
             }
         }
 
@@ -206,8 +214,8 @@ macro_rules! extreme_register {
             /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
             pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
                 let mut live = self.field(|register| &register.live, |register| &mut register.live);
-                let new = live.mint(|_| Held(value.clone()))?; // first, so that a failure discards nothing
-                live.discard(|dot, held| *dot != new && held.0 $not_better value);
+                let new = live.mint(|_| Decoded::Value(Held(value.clone())))?; // first, so that a failure discards nothing
+                live.discard(|dot, held| *dot != new && held.get().is_some_and(|held| held.0 $not_better value));
                 Ok(())
             }
         }

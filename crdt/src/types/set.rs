@@ -5,7 +5,10 @@ use std::borrow::Borrow;
 use causal::{Actor, ActorBytes, DotFun};
 
 use crate::types::register::{Stamped, last};
+use crate::types::tolerant::Tolerant;
 use crate::{DotMap, DotSet, Edit, Error, KeyBytes, dot_store, store_bytes};
+
+type Elements<T, S> = Tolerant<DotMap<T, S>, S>;
 
 /// An add-wins set. It contains an element while there is an add of it that no visible removal has seen.
 ///
@@ -30,17 +33,17 @@ use crate::{DotMap, DotSet, Edit, Error, KeyBytes, dot_store, store_bytes};
 /// | `contains(element)` | returns whether the set has the element, including this edit's changes |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwSet<A, T> {
-    adds: DotMap<T, DotSet<A>>,
+    adds: Elements<T, DotSet<A>>,
 }
 
 impl<A, T> Default for AwSet<A, T> {
     fn default() -> Self {
-        Self { adds: DotMap::default() }
+        Self { adds: Elements::default() }
     }
 }
 
-dot_store!(AwSet<A: Actor, T> by A, where [T: Ord + Clone] { adds: DotMap<T, DotSet<A>> });
-store_bytes!(AwSet<A: ActorBytes, T> by A, "aw-set", where [T: KeyBytes] { adds: DotMap<T, DotSet<A>> });
+dot_store!(AwSet<A: Actor, T> by A, where [T: Ord + Clone] { adds: Elements<T, DotSet<A>> });
+store_bytes!(AwSet<A: ActorBytes, T> by A, "aw-set", where [T: KeyBytes] { adds: Elements<T, DotSet<A>> });
 
 impl<A: Actor, T: Ord + Clone> AwSet<A, T> {
     /// Returns the elements, ascending.
@@ -76,7 +79,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
     /// # Errors
     /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn add(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
-        self.field(|set| &set.adds, |set| &mut set.adds).at(element.into()).replace(()).map(drop)
+        self.field(|set| &set.adds.known, |set| &mut set.adds.known).at(element.into()).replace(()).map(drop)
     }
 
     /// Removes an element. O(log n).
@@ -84,7 +87,12 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
     /// # Errors
     /// None at present: the operation needs no dot.
     pub fn remove(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
-        self.field(|set| &set.adds, |set| &mut set.adds).at(element.into()).clear()
+        self.field(|set| &set.adds.known, |set| &mut set.adds.known).at(element.into()).clear()
+    }
+
+    /// Returns whether the set contains an element, including this edit's changes. O(log n).
+    pub fn contains(&mut self, element: impl Into<T>) -> bool {
+        self.field(|set| &set.adds.known, |set| &mut set.adds.known).at(element.into()).live().next().is_some()
     }
 }
 
@@ -110,18 +118,18 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RwSet<A, T> {
     /// Adds (true) and removals (false) that no later operation has seen.
-    said: DotMap<T, DotFun<A, bool>>,
+    said: Elements<T, DotFun<A, bool>>,
 }
 
 impl<A, T> Default for RwSet<A, T> {
     fn default() -> Self {
-        Self { said: DotMap::default() }
+        Self { said: Elements::default() }
     }
 }
 
-dot_store!(RwSet<A: Actor, T> by A, where [T: Ord + Clone] { said: DotMap<T, DotFun<A, bool>> });
+dot_store!(RwSet<A: Actor, T> by A, where [T: Ord + Clone] { said: Elements<T, DotFun<A, bool>> });
 store_bytes!(RwSet<A: ActorBytes, T> by A, "rw-set", where [T: KeyBytes] {
-    said: DotMap<T, DotFun<A, bool>>
+    said: Elements<T, DotFun<A, bool>>
 });
 
 fn stays<A: Actor>(said: &DotFun<A, bool>) -> bool {
@@ -150,7 +158,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
     /// # Errors
     /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn add(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
-        self.field(|set| &set.said, |set| &mut set.said).at(element.into()).replace(true).map(drop)
+        self.field(|set| &set.said.known, |set| &mut set.said.known).at(element.into()).replace(true).map(drop)
     }
 
     /// Removes an element. This also wins over a concurrent add that this replica has not received. O(log n).
@@ -158,7 +166,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
     /// # Errors
     /// As [`Self::add`].
     pub fn remove(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
-        self.field(|set| &set.said, |set| &mut set.said).at(element.into()).replace(false).map(drop)
+        self.field(|set| &set.said.known, |set| &mut set.said.known).at(element.into()).replace(false).map(drop)
     }
 }
 
@@ -186,18 +194,18 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
 /// | `remove(element)` | removes an element; O(log n) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LwwSet<A, T> {
-    said: DotMap<T, DotFun<A, Stamped<bool>>>,
+    said: Elements<T, DotFun<A, Stamped<bool>>>,
 }
 
 impl<A, T> Default for LwwSet<A, T> {
     fn default() -> Self {
-        Self { said: DotMap::default() }
+        Self { said: Elements::default() }
     }
 }
 
-dot_store!(LwwSet<A: Actor, T> by A, where [T: Ord + Clone] { said: DotMap<T, DotFun<A, Stamped<bool>>> });
+dot_store!(LwwSet<A: Actor, T> by A, where [T: Ord + Clone] { said: Elements<T, DotFun<A, Stamped<bool>>> });
 store_bytes!(LwwSet<A: ActorBytes, T> by A, "lww-set", where [T: KeyBytes] {
-    said: DotMap<T, DotFun<A, Stamped<bool>>>
+    said: Elements<T, DotFun<A, Stamped<bool>>>
 });
 
 impl<A: Actor, T: Ord + Clone> LwwSet<A, T> {
@@ -236,6 +244,6 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, LwwSet<A, T>> {
 
     fn say(&mut self, element: T, value: bool) -> Result<(), Error<A>> {
         let stamped = Stamped { at: self.now(), value };
-        self.field(|set| &set.said, |set| &mut set.said).at(element).replace(stamped).map(drop)
+        self.field(|set| &set.said.known, |set| &mut set.said.known).at(element).replace(stamped).map(drop)
     }
 }

@@ -6,9 +6,12 @@
 #[cfg(feature = "hub")]
 mod rebase;
 #[cfg(feature = "hub")]
+pub(crate) mod schema;
+mod undecodable;
+#[cfg(feature = "hub")]
 pub(crate) mod view;
 
-use causal::{Actor, ActorBytes, ActorId, CausalContext, DecodeError, DotFun, Reader, Reason};
+use causal::{Actor, ActorBytes, ActorId, CausalContext, DecodeError, DotFun, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::tagged::{
@@ -117,7 +120,15 @@ impl<A: Actor> Any<A> {
 impl<A: Actor> Unknown<A> {
     /// Returns the names of the unknown fields that have contents.
     pub fn names(&self) -> impl Iterator<Item = String> + '_ {
-        self.iter().filter(|(_, any)| any.shows()).map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
+        let unknown = self.iter().filter(|(id, any)| !id.is_undecodable && any.shows());
+        unknown.map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
+    }
+
+    /// Returns the names of the struct's own fields that are kept here, because this version of the app
+    /// [cannot decode](crate::undecodable) an element of a sequence, log, `ZSet` or `AwMap` in them. Such a field reads as
+    /// empty and refuses edits until that element is removed.
+    pub fn undecodable(&self) -> impl Iterator<Item = String> + '_ {
+        self.iter().filter(|(id, _)| id.is_undecodable).map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
     }
 
     /// Returns the names of the struct's own fields that have contents of another type, from another version of the app.
@@ -131,6 +142,13 @@ impl<A: Actor> Unknown<A> {
     #[doc(hidden)]
     pub fn report_retyped(&self, to: &mut Changes) {
         self.retyped().for_each(|name| to.push_under(name, ChangeKind::Retyped));
+    }
+
+    /// Reports the fields that are undecodable in what a delta has added or removed.
+    #[doc(hidden)]
+    pub fn report_undecodable(effect: [&Self; 2], to: &mut Changes) {
+        let names: std::collections::BTreeSet<String> = effect.into_iter().flat_map(Self::undecodable).collect();
+        names.into_iter().for_each(|name| to.push_under(name, ChangeKind::Undecodable));
     }
 
     fn iter(&self) -> impl Iterator<Item = (&FieldId, &Any<A>)> {
@@ -198,7 +216,13 @@ impl<A: ActorBytes> Unknown<A> {
         to.fields(|to| self.write_list(known, to));
     }
 
+    /// Like [`Self::write_with`], for a struct with this name in Rust.
+    pub fn write_struct(&self, title: &'static str, known: &[Known<'_, A>], to: &mut StoreWriter<A>) {
+        to.in_struct(title, known.iter().map(|(name, kind, _)| (*name, *kind)), |to| self.write_with(known, to));
+    }
+
     fn write_list(&self, known: &[Known<'_, A>], to: &mut StoreWriter<A>) {
+        to.fields.undecodable += self.undecodable().count();
         let mut unknown = self.iter().peekable();
         for (name, kind, write) in known {
             while let Some((id, any)) = unknown.next_if(|(id, _)| (&*id.name, id.kind) < (name.as_bytes(), *kind)) {
@@ -223,12 +247,12 @@ impl<A: ActorBytes> Unknown<A> {
     ) -> Result<Self, DecodeError> {
         let mut unknown = Self::default();
         from.field_list(|from, id| {
-            let is_retyped = match known(from, &id.name, id)? {
+            let (is_retyped, is_undecodable) = match known(from, &id.name, id)? {
                 FieldUse::Read => return Ok(()),
-                other => other == FieldUse::Retyped,
+                other => (other == FieldUse::Retyped, other == FieldUse::Undecodable),
             };
-            Any::read_tagged(from)
-                .map(|any| *unknown.fields.store_mut().touch(FieldId { is_retyped, ..id.clone() }) = any)
+            let id = FieldId { is_retyped, is_undecodable, ..id.clone() };
+            Any::read_tagged(from).map(|any| *unknown.fields.store_mut().touch(id) = any)
         })?;
         Ok(unknown)
     }
@@ -284,7 +308,7 @@ impl<A: ActorBytes> StoreBytes for Any<A> {
         }
         any.read_leaves(tag & (VALUES | NUMBER), from)?;
         if tag & MAP > 0 {
-            let key_of = |key: &mut Reader<'_>| Ok(key.rest().to_vec());
+            let key_of = |key: &[u8]| Ok(key.to_vec());
             any.map = Boxed::of(from.nested(|from| from.map_entries(key_of, Self::read_tagged))?.into_iter().collect());
         }
         if tag & BOX > 0 {

@@ -107,6 +107,10 @@ impl<T> Ord for Serde<T> {
 impl<T: DeserializeOwned> ItemBytes for Serde<T> {
     const NAME: &'static str = "cbor";
 
+    fn is_undecodable(&self) -> bool {
+        self.value.is_none()
+    }
+
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {
         self.bytes.write_item(before.map(|before| &before.bytes), out);
     }

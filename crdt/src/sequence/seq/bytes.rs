@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use crate::bytes::change::Changes;
 use crate::bytes::tagged::{ITEMS, VARINTS};
+use crate::bytes::undecodable::exact_item;
 use crate::sequence::seq::Seq;
 use crate::sequence::seq::span::{Id, Span};
 use crate::{DotStore as _, ItemBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
@@ -53,6 +54,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
         let counted = |value: &T, to: &mut StoreWriter<A>| {
             let mut bytes = Vec::new();
             value.write_item(None, &mut bytes);
+            to.fields.undecodable += usize::from(value.is_undecodable());
             to.counted(&bytes);
         };
         to.tagged(ITEMS, self.is_bottom(), |to| self.write_with(to, counted));
@@ -62,9 +64,8 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
         if T::IS_VARINT {
             return from.tagged(VARINTS, Self::read);
         }
-        let value = |bytes| T::read_item(None, &mut Reader::new(bytes));
         from.tagged(ITEMS, |from| {
-            Self::read_with(from, |from, count| (0..count).map(|_| from.counted(value)).collect())
+            Self::read_with(from, |from, count| (0..count).map(|_| from.counted(exact_item::<T>)).collect())
         })
     }
 

@@ -4,6 +4,7 @@ use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, Reader};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::defaults::Defaults;
+use crate::bytes::units::Units;
 use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
@@ -348,6 +349,16 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
 
     fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut Defaults<'_, A>) {
         self.visit_defaults(stored, walk);
+    }
+
+    /// An array or a text is one unit with the atoms that enclose it.
+    fn each_unit(&self, walk: &mut Units<A>) {
+        let mut atoms = self.fields.atoms.iter();
+        if atoms.any(|(dot, atom)| matches!(atom.value, Atom::Array | Atom::Text) && walk.is_drafted(dot)) {
+            walk.concurrent(self);
+        } else {
+            self.fields.each_unit(walk);
+        }
     }
 
     fn may_begin_with(&self, actor: &A) -> bool {

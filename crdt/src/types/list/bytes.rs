@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use causal::{ActorBytes, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes, PathSegment};
+use crate::bytes::units::Units;
 use crate::bytes::{put_varint, read_record, unload_whole};
+use crate::kernel::twins::held;
 use crate::types::list::{Item, ItemId, List, Slot};
 use crate::{
     AwMap, DotSet, DotStore as _, ItemBytes, KeyBytes, Seq, StoreBytes, StoreReader, StoreWriter, Visit, Wanted,
@@ -110,6 +112,14 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
 
     fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
         self.each_default_by(stored, walk, |_| None);
+    }
+
+    /// New elements are one unit with the slots, which name them.
+    fn each_unit(&self, walk: &mut Units<A>) {
+        let mut dots = held(&self.slots);
+        self.items.all().filter(|(id, _)| walk.is_drafted(&id.0)).for_each(|(_, item)| dots.union(&held(&*item)));
+        walk.exclusive(self, &dots);
+        self.items.each_unit(walk);
     }
 
     fn each_change(&self, effect @ [added, removed]: [&Self; 2], to: &mut Changes) {

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::fmt::{self, Debug};
 
 use crate::bytes::change::{ChangeKind, Changes};
+use crate::types::tolerant::Tolerant;
 use crate::{AwMap, DotSet, DotStore, Edit, Error, KeyBytes, StoreBytes, dot_store, store_bytes};
 
 /// A map whose values are replicated types. A key exists from its first use until it is removed, even if its value is
@@ -37,8 +38,10 @@ use crate::{AwMap, DotSet, DotStore, Edit, Error, KeyBytes, StoreBytes, dot_stor
 /// | `get(key)` | returns a copy of that one value, or `None` |
 #[derive(Clone, PartialEq)]
 pub struct Map<K, S: DotStore> {
-    members: AwMap<K, Member<S>>,
+    members: Members<K, S>,
 }
+
+type Members<K, S> = Tolerant<AwMap<K, Member<S>>, Member<S>>;
 
 #[derive(Clone, PartialEq)]
 struct Member<S: DotStore> {
@@ -49,7 +52,7 @@ struct Member<S: DotStore> {
 
 impl<K, S: DotStore> Default for Map<K, S> {
     fn default() -> Self {
-        Self { members: AwMap::default() }
+        Self { members: Members::default() }
     }
 }
 
@@ -65,8 +68,8 @@ impl<S: DotStore> Default for Member<S> {
     }
 }
 
-dot_store!(Map<K, S: DotStore> by S::Actor, where [K: Ord + Clone] { members: AwMap<K, Member<S>> });
-store_bytes!(Map<K: KeyBytes, S: StoreBytes> by S::Actor, "map" { members: AwMap<K, Member<S>> });
+dot_store!(Map<K, S: DotStore> by S::Actor, where [K: Ord + Clone] { members: Members<K, S> });
+store_bytes!(Map<K: KeyBytes, S: StoreBytes> by S::Actor, "map" { members: Members<K, S> });
 dot_store!(Member<S: DotStore> by S::Actor { creations: DotSet<S::Actor>, value: S });
 
 impl<S: StoreBytes> StoreBytes for Member<S> {
@@ -140,7 +143,19 @@ impl<K: Ord + Clone, S: DotStore> Edit<'_, Map<K, S>> {
         self.members().remove(key)
     }
 
+    /// Returns whether a key exists, including this edit's changes. It does not create the key.
+    pub fn contains(&mut self, key: impl Into<K>) -> bool {
+        let mut member = self.members().into_at(key.into());
+        let is_created = member.field(|it| &it.creations, |it| &mut it.creations).live().next().is_some();
+        is_created || member.current().shows()
+    }
+
+    /// Returns a copy of the value under a key, including this edit's changes. O(log n + its size).
+    pub fn get(&mut self, key: impl Into<K>) -> Option<S> {
+        self.members().get(key).map(|member| member.value)
+    }
+
     fn members(&mut self) -> Edit<'_, AwMap<K, Member<S>>> {
-        self.field(|map| &map.members, |map| &mut map.members)
+        self.field(|map| &map.members.known, |map| &mut map.members.known)
     }
 }

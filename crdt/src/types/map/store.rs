@@ -5,6 +5,7 @@ use causal::{CausalContext, DecodeError, Dot, DoubleSpentDot, Hlc, Reader};
 use crate::bytes::change::Changes;
 use crate::bytes::defaults::Defaults;
 use crate::bytes::item::key_bytes;
+use crate::bytes::units::Units;
 use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
@@ -12,6 +13,7 @@ use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::types::map::packed::Packed;
 use crate::types::map::{AwMap, Held};
+use crate::types::tolerant::Keyed;
 use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
@@ -206,6 +208,7 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for AwMap<K, S> {
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
+        to.fields.undecodable += self.entries.iter().filter(|(key, it)| key.is_undecodable() && it.shows()).count();
         to.tagged_map(self.all().map(|(key, store)| (key_bytes(key), store)), |store, to| store.write_tagged(to));
     }
 
@@ -220,7 +223,23 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for AwMap<K, S> {
         }
     }
 
+    fn each_unit(&self, walk: &mut Units<S::Actor>) {
+        self.all().for_each(|(key, store)| walk.inside(&key_bytes(key), &*store));
+    }
+
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
         self.entries.each_change(effect.map(|it| &it.entries), to);
+    }
+}
+
+impl<K: KeyBytes, S: StoreBytes> Keyed<S> for AwMap<K, S> {
+    type Key = K;
+
+    fn encoded_entries(&self) -> Vec<(Vec<u8>, S)> {
+        self.all().map(|(key, store)| (key_bytes(key), S::clone(&store))).collect()
+    }
+
+    fn of_entries(entries: DotMap<K, S>, from: &StoreReader<'_, S::Actor>) -> Self {
+        Self::packed_if_state(entries, from)
     }
 }

@@ -3,7 +3,10 @@
 use causal::{ActorBytes, CausalContext, DecodeError, DotFun, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::item::key_bytes;
+use crate::bytes::units::Units;
 use crate::bytes::{read_record, unload_whole};
+use crate::kernel::twins::held;
 use crate::types::tree::Tree;
 use crate::types::tree::node::{Location, MAX_FALLBACKS, Node, Placement, Removal, Veto};
 use crate::{
@@ -131,6 +134,19 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
 
     fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
         DotMap::read_tagged(from).map(Self::of)
+    }
+
+    /// The changes of the shape are one unit with the new nodes.
+    fn each_unit(&self, walk: &mut Units<A>) {
+        let mut dots = causal::CausalContext::new();
+        for (_, node) in self.nodes.iter() {
+            dots.extend(node.placements.dots().chain(node.vetoes.dots()).chain(node.removals.dots()).cloned());
+            if node.placements.dots().any(|dot| walk.is_drafted(dot)) {
+                dots.union(&held(node));
+            }
+        }
+        walk.exclusive(self, &dots);
+        self.nodes.iter().for_each(|(id, node)| walk.inside(&key_bytes(id), &node.value));
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {

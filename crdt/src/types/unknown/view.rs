@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use causal::{ActorBytes as _, ActorId, Reader};
+use ciborium::Value as Cbor;
 use serde_json::{Value, json};
 
 use crate::bytes::item::unzigzag;
 use crate::bytes::tagged::{IN_BOX, convert};
 use crate::bytes::{name_hash, put_varint};
+use crate::types::unknown::schema::{self, Schema};
 use crate::types::unknown::{Any, Unknown};
 use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, NodeId, Num, PathSegment, Text, Tree};
 
@@ -18,6 +20,8 @@ use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, NodeId, Num,
 const MAX_NAME_BYTES: usize = 1_024;
 /// The most stores inside each other. The types of this crate stay below it.
 const MAX_DEPTH: usize = 1_000;
+/// The most empty fields that are shown. The structs of a faulty writer could contain each other.
+const MAX_EMPTY_FIELDS: usize = 200_000;
 
 /// A place with its concurrent values.
 pub(crate) type Siblings = (Vec<PathSegment>, Vec<Value>);
@@ -41,6 +45,35 @@ fn hexadecimal(bytes: &[u8]) -> Value {
     PathSegment::Bytes(bytes.to_vec()).to_string().into()
 }
 
+fn uuid(bytes: [u8; 16]) -> Value {
+    let digits = format!("{:032x}", u128::from_be_bytes(bytes));
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]).join("-").into()
+}
+
+/// Returns a serde value as its JSON would be. CBOR has a UUID as 16 bytes.
+fn json_of(cbor: Cbor) -> Value {
+    match cbor {
+        Cbor::Integer(number) => {
+            let unsigned = u64::try_from(number).map(Value::from);
+            unsigned
+                .or_else(|_| i64::try_from(number).map(Value::from))
+                .unwrap_or_else(|_| i128::from(number).to_string().into())
+        }
+        Cbor::Bytes(bytes) => bytes[..].try_into().map_or_else(|_| bytes[..].into(), uuid),
+        Cbor::Float(number) => number.into(),
+        Cbor::Text(text) => text.into(),
+        Cbor::Bool(flag) => flag.into(),
+        Cbor::Tag(_, inner) => json_of(*inner),
+        Cbor::Array(all) => all.into_iter().map(json_of).collect(),
+        Cbor::Map(all) => all.into_iter().map(|(key, value)| (key_of(json_of(key)), json_of(value))).collect(),
+        _ => Value::Null,
+    }
+}
+
+fn key_of(key: Value) -> String {
+    if let Value::String(text) = key { text } else { key.to_string() }
+}
+
 fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
     fn read<T: KeyBytes>(is_key: bool, from: &mut Reader<'_>) -> Option<T> {
         if is_key { T::read_key(from) } else { T::read_item(None, from) }.ok()
@@ -61,10 +94,9 @@ fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
         ("text", _) => read::<String>(is_key, from)?.into(),
         ("bytes", _) => hexadecimal(&read::<Vec<u8>>(is_key, from)?),
         ("node-id", _) => read::<NodeId>(is_key, from)?.to_string().into(),
-        #[cfg(feature = "uuid")]
-        ("uuid", _) => read::<uuid::Uuid>(is_key, from)?.to_string().into(),
-        #[cfg(feature = "serde-values")]
-        ("cbor", _) => read::<crate::Serde<Value>>(is_key, from)?.get()?.clone(),
+        ("texts", _) => Vec::<String>::read_item(None, from).ok()?.into(),
+        ("uuid", _) => uuid(from.array().ok()?),
+        ("cbor", _) => json_of(ciborium::from_reader(read::<Vec<u8>>(is_key, from)?.as_slice()).ok()?),
         (_, Some(("option", inner))) if read::<bool>(is_key, from)? => read_item(inner, is_key, from)?,
         (_, Some(("option", _))) => Value::Null,
         (_, Some(("", parts))) => split(parts.strip_suffix(',')?, ',')
@@ -128,21 +160,34 @@ fn sequence(any: &Any<ActorId>, name: &str) -> Value {
     varints.chain(items.map(|bytes| item(name, false, bytes))).collect()
 }
 
+/// Returns the JSON of a field, and its places that have several values. `names` are those of the document's types, and `kind` is
+/// the hash of the field's.
+pub(crate) fn view(fields: &Unknown, name: &str, kind: Option<[u8; 3]>, names: &[&str]) -> (Value, Vec<Siblings>) {
+    let mut schema = Schema::default();
+    names.iter().filter(|name| schema::is_entry(name)).for_each(|entry| schema.add(entry));
+    let mut viewer = Viewer::new(names.iter().copied(), &schema);
+    (viewer.field(fields, name.as_bytes(), kind), viewer.siblings)
+}
+
 /// Builds the JSON of unknown fields.
-pub(crate) struct Viewer<'n> {
+struct Viewer<'n> {
     names: BTreeMap<[u8; 3], &'n str>,
     /// The type in the boxes of each field, or nothing if fields of that name have several.
     boxes: BTreeMap<&'n [u8], &'n str>,
     /// That of the field that is being shown.
     in_box: &'n str,
+    schema: &'n Schema,
+    /// The titles of the struct that is being shown, or of those in the field that is.
+    titles: Vec<&'n str>,
+    empty_fields: usize,
     depth: usize,
     path: Vec<PathSegment>,
     /// The places that have several values.
-    pub(crate) siblings: Vec<Siblings>,
+    siblings: Vec<Siblings>,
 }
 
 impl<'n> Viewer<'n> {
-    pub(crate) fn new(names: impl Iterator<Item = &'n str>) -> Self {
+    fn new(names: impl Iterator<Item = &'n str>, schema: &'n Schema) -> Self {
         let (mut by_hash, mut boxes) = (BTreeMap::new(), BTreeMap::new());
         for name in names.filter(|name| name.len() <= MAX_NAME_BYTES) {
             match name.split_once(IN_BOX) {
@@ -153,17 +198,42 @@ impl<'n> Viewer<'n> {
                 None => by_hash.insert(name_hash(name), name),
             };
         }
-        Self { names: by_hash, boxes, in_box: "", depth: 0, path: Vec::new(), siblings: Vec::new() }
+        let (titles, path, siblings) = (vec![""], Vec::new(), Vec::new());
+        Self { names: by_hash, boxes, in_box: "", schema, titles, empty_fields: 0, depth: 0, path, siblings }
     }
 
-    /// Shows the field with a name. If it has had several types, their values are siblings.
-    pub(crate) fn field(&mut self, fields: &Unknown, name: &[u8]) -> Value {
+    /// Shows the field with a name. If it has had several types, their values are siblings. If it is empty, it has the
+    /// empty value of the type with the hash `kind`.
+    fn field(&mut self, fields: &Unknown, name: &[u8], kind: Option<[u8; 3]>) -> Value {
         let outer = std::mem::replace(&mut self.in_box, self.boxes.get(name).copied().unwrap_or_default());
+        let titles = self.schema.titles_in(&self.titles, &String::from_utf8_lossy(name));
+        let titles = if matches!(name, [..32]) { self.titles.clone() } else { titles };
+        let (outer_titles, nothing) = (std::mem::replace(&mut self.titles, titles), Any::default());
         let versions = fields.iter().filter(|(id, any)| *id.name == *name && any.shows());
-        let all = versions.map(|(id, any)| self.store(any, self.names.get(&id.kind).copied().unwrap_or_default()));
-        let all = all.collect();
-        self.in_box = outer;
+        let mut versions: Vec<_> = versions.map(|(id, any)| (id.kind, any)).collect();
+        if versions.is_empty() {
+            versions.extend(kind.map(|kind| (kind, &nothing)));
+        }
+        let show = |(kind, any)| self.store(any, self.names.get(&kind).copied().unwrap_or_default());
+        let all = versions.into_iter().map(show).collect();
+        (self.in_box, self.titles) = (outer, outer_titles);
         self.first_of(all)
+    }
+
+    /// Shows the fields of a struct that have contents, and if it is derived those that its versions declare.
+    fn fields(&mut self, fields: &Unknown, is_derived: bool) -> Value {
+        let mut kinds = BTreeMap::<&[u8], _>::new();
+        let room = if is_derived { MAX_EMPTY_FIELDS - self.empty_fields } else { 0 };
+        let declared = self.schema.fields_of(&self.titles).take(room).filter(|(name, _)| name.len() <= MAX_NAME_BYTES);
+        kinds.extend(declared.map(|(name, kind)| (name.as_bytes(), Some(kind))));
+        let written: Vec<_> = fields.iter().filter(|(_, any)| any.shows()).map(|(id, _)| (&*id.name, None)).collect();
+        kinds.extend(written);
+        self.empty_fields += kinds.values().flatten().count();
+        let field = |(name, kind): (&[u8], _)| {
+            let key = if let [at @ ..32] = name { at.to_string() } else { String::from_utf8_lossy(name).into() };
+            (key.clone(), self.under(PathSegment::Name(key), |it| it.field(fields, name, kind)))
+        };
+        Value::Object(kinds.into_iter().map(field).collect())
     }
 
     fn first_of(&mut self, all: Vec<Value>) -> Value {
@@ -261,8 +331,7 @@ impl<'n> Viewer<'n> {
 
     fn map(&mut self, any: &Any<ActorId>, key: &str, inner: &str) -> Value {
         let entries = any.entries().filter(|(_, any)| any.shows()).map(|(bytes, any)| {
-            let key = item(key, true, bytes);
-            let key = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
+            let key = key_of(item(key, true, bytes));
             (key.clone(), self.under(PathSegment::Name(key), |it| it.store(any, inner)))
         });
         Value::Object(entries.collect())
@@ -273,13 +342,7 @@ impl<'n> Viewer<'n> {
         if let Some(inner) = any.inner.store() {
             self.store(inner, self.in_box)
         } else if name == "struct" || any.fields.shows() {
-            let names: std::collections::BTreeSet<&[u8]> =
-                any.fields.iter().filter(|(_, any)| any.shows()).map(|(id, _)| &*id.name).collect();
-            let field = |name: &[u8]| {
-                let key = if let [at @ ..32] = name { at.to_string() } else { String::from_utf8_lossy(name).into() };
-                (key.clone(), self.under(PathSegment::Name(key), |it| it.field(&any.fields, name)))
-            };
-            Value::Object(names.into_iter().map(field).collect())
+            self.fields(&any.fields, name == "struct")
         } else if any.map.shows() {
             self.map(any, "", "")
         } else if any.varints.shows() || any.items.shows() {
