@@ -35,7 +35,8 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
         let elements = self.default_elements(stored[1], walk, id_of);
         let slots = stored[0].map(|list| held(&list.slots)).unwrap_or_default();
         let is_taken = stored[1].is_some_and(|list| walk.legacy.is_some() && !list.is_bottom());
-        let is_open = slots.is_empty() || !from_counter(&slots, FIRST_DEFAULT).is_empty();
+        // A compaction may have dropped the slots of the defaults, but not the marker.
+        let is_open = walk.mark() || slots.is_empty() || !from_counter(&slots, FIRST_DEFAULT).is_empty();
         let is_open = is_open && (stored[1].is_none_or(|list| walk.legacy_among(&held(&list.slots)).is_empty()));
         // An element without an id may be another version of one that is stored.
         let is_ours = |id: &ItemId<A>| id.0.counter < FIRST_DEFAULT || elements.iter().any(|it| it.name == id.0);
