@@ -3,7 +3,7 @@ import { Console } from "node:console";
 import { createInterface } from "node:readline";
 import { deserialize, serialize } from "node:v8";
 
-const OPTIONAL = ["apply", "state", "merge", "save", "load", "compact", "undo", "size"];
+const OPTIONAL = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock"];
 
 /** Return it from `edit` to skip a command. */
 export const REJECTED = Symbol("rejected");
@@ -21,7 +21,7 @@ export async function serve(Replica, delivery = "causal") {
     let result = null;
     if (op === "hello") result = { ops: OPTIONAL.filter((name) => typeof new Replica(0)[name] === "function"), delivery };
     else if (op === "new") replicas[replica] = new Replica(replica);
-    else result = (await replicas[replica][op](...(op === "edit" ? args : args.map(unpack)))) ?? null;
+    else result = (await replicas[replica][op](...(["edit", "set_wall_clock"].includes(op) ? args : args.map(unpack)))) ?? null;
     if (result !== null && result !== REJECTED && !["hello", "read", "size"].includes(op)) result = serialize(result).toString("base64");
     process.stdout.write(`${JSON.stringify(result === REJECTED ? { rejected: true } : { result }, plain)}\n`);
   }

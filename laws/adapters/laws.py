@@ -4,7 +4,7 @@ import pickle
 import sys
 from typing import Any
 
-OPTIONAL = ("apply", "state", "merge", "save", "load", "compact", "undo", "size")
+OPTIONAL = ("apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock")
 
 
 class Rejected(Exception):
@@ -24,7 +24,8 @@ def serve(replica_class: Any, delivery: str = "causal") -> None:
             elif op == "new":
                 replicas[replica] = replica_class(replica)
             else:  # Updates and states are pickled, so that they come back with their types.
-                args = args if op == "edit" else [it and pickle.loads(bytes.fromhex(it)) for it in args]
+                if op not in ("edit", "set_wall_clock"):
+                    args = [it and pickle.loads(bytes.fromhex(it)) for it in args]
                 result = getattr(replicas[replica], op)(*args)
                 answer["result"] = result if op in ("read", "size") or result is None else pickle.dumps(result).hex()
         except Rejected:

@@ -17,7 +17,7 @@ pub trait Replica: Sized + 'static {
     /// The operation or delta that an edit sends to the others; `()` for a state-based type.
     type Update;
 
-    /// Creates an empty replica. The ids are 0, 1 and 2.
+    /// Creates an empty replica. The ids are 0, 1 and 2, or more with [`Check::replicas`].
     fn new(id: u8) -> Self;
 
     /// Executes a command on this replica, and returns the update for the others.
@@ -51,6 +51,7 @@ pub struct Check<R: Replica> {
     compact: Option<fn(&mut R)>,
     undo: Option<Undo<R>>,
     size: Option<fn(&R) -> usize>,
+    set_clock: Option<fn(&mut R, u64)>,
 }
 
 impl<R: Replica> std::fmt::Debug for Check<R> {
@@ -68,8 +69,8 @@ impl<R: Replica> Default for Check<R> {
 impl<R: Replica> Check<R> {
     /// Starts a test without capabilities.
     pub fn new() -> Self {
-        let (replicas, settings, apply, send, reload, compact, undo, size) = Default::default();
-        Self { replicas, settings, apply, send, reload, compact, undo, size }
+        let (replicas, settings, apply, send, reload, compact, undo, size, set_clock) = Default::default();
+        Self { replicas, settings, apply, send, reload, compact, undo, size, set_clock }
     }
 
     /// Sends each edit's operation or delta to the other replicas, with these guarantees.
@@ -115,6 +116,25 @@ impl<R: Replica> Check<R> {
     pub fn bounded(mut self, size: fn(&R) -> usize, bound: Bound) -> Self {
         self.settings.bound = Some(bound);
         Self { size: Some(size), ..self }
+    }
+
+    /// Gives some runs more than three replicas, up to this number. It is at most 16.
+    pub fn replicas(mut self, replicas: usize) -> Self {
+        self.settings.replicas = replicas;
+        self
+    }
+
+    /// Gives some runs values of every [`Variety`](crate::spec::Variety): many elements, unusual keys, and characters beyond
+    /// the Basic Multilingual Plane. Use it unless your adapter takes only the usual values.
+    pub fn wide_values(mut self) -> Self {
+        self.settings.has_wide_values = true;
+        self
+    }
+
+    /// Sets a replica's wall clock before each of its steps, in milliseconds since 1970. In half of the runs, clocks are up to
+    /// an hour ahead or behind, stand still or are set back. An edit must still win over those that it saw.
+    pub fn skewed_clocks(self, set_clock: fn(&mut R, u64)) -> Self {
+        Self { set_clock: Some(set_clock), ..self }
     }
 
     /// Sets the number of schedules, which is 1,000 by default.
@@ -186,6 +206,14 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
             measures: self.size.is_some(),
             crashes: false,
         }
+    }
+
+    fn has_clock(&self) -> bool {
+        self.set_clock.is_some()
+    }
+
+    fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault> {
+        guarded(|| self.set_clock.iter().for_each(|set_clock| set_clock(&mut self.replicas[at], time)))
     }
 
     fn reset(&mut self, replicas: usize) -> Result<(), Fault> {

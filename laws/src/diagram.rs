@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// Returns the name of a replica: `a`, `b` or `c`.
+/// Returns the name of a replica: `a`, `b`, `c` and so on.
 pub(crate) fn name(replica: usize) -> char {
     char::from(b'a' + replica as u8)
 }

@@ -5,13 +5,17 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::diagram::{Diagram, Row};
+use crate::engine::schedule::replicas_of;
 use crate::engine::{Action, REPLICAS, Step};
 use crate::history::EDITS;
 use crate::search::Bound;
+use crate::setup::{MAX_REPLICAS, Setup};
 use crate::spec::Spec;
 use crate::subject::Fault;
 
 const FORMAT: u32 = 1;
+/// The format of a failure that has a setup. A release that would ignore the setup refuses it.
+const FORMAT_WITH_SETUP: u32 = 2;
 const MAX_STEPS: usize = 20_000;
 
 /// A shrunk schedule that fails.
@@ -53,19 +57,27 @@ pub(crate) struct Saved<Steps> {
     headline: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bound: Option<Bound>,
+    #[serde(default, skip_serializing_if = "Setup::is_default")]
+    pub(crate) setup: Setup,
     steps: Steps,
 }
 
 impl Saved<serde_json::Value> {
-    pub(crate) fn write<S: Spec>(headline: &str, bound: Option<Bound>, steps: &[Step<S::Command>]) -> String {
-        let saved = Saved { format: FORMAT, spec: S::NAME.to_owned(), headline: headline.to_owned(), bound, steps };
+    pub(crate) fn write<S: Spec>(
+        headline: &str,
+        bound: Option<Bound>,
+        setup: Setup,
+        steps: &[Step<S::Command>],
+    ) -> String {
+        let format = if setup.is_default() { FORMAT } else { FORMAT_WITH_SETUP };
+        let saved = Saved { format, spec: S::NAME.to_owned(), headline: headline.to_owned(), bound, setup, steps };
         serde_json::to_string(&saved).unwrap_or_else(|why| format!("the commands cannot be saved as JSON: {why}"))
     }
 
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let saved: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))
             .map_err(|why| format!("not a saved failure: {why}"))?;
-        if saved.format == FORMAT {
+        if [FORMAT, FORMAT_WITH_SETUP].contains(&saved.format) {
             Ok(saved)
         } else {
             Err(format!("the saved failure has format {}, which a later release wrote", saved.format))
@@ -80,8 +92,10 @@ impl Saved<serde_json::Value> {
         let steps = Vec::<Step<S::Command>>::deserialize(saved.steps)
             .map_err(|why| format!("a saved step is invalid: {why}"))?;
         let edits = steps.iter().filter(|step| matches!(step.1, Action::Edit(..) | Action::Undo(_))).count();
-        if steps.iter().any(|Step(at, action)| *at >= REPLICAS || matches!(action, Action::Merge(REPLICAS..))) {
-            Err(format!("a saved step is invalid: the replicas are 0 to {}", REPLICAS - 1))
+        if !(REPLICAS..=MAX_REPLICAS).contains(&saved.setup.replicas) {
+            Err(format!("a saved failure has {REPLICAS} to {MAX_REPLICAS} replicas"))
+        } else if replicas_of(&steps) > saved.setup.replicas {
+            Err(format!("a saved step is invalid: the replicas are 0 to {}", saved.setup.replicas - 1))
         } else if edits > EDITS || steps.len() > MAX_STEPS {
             Err(format!("a schedule is limited to {EDITS} edits and {MAX_STEPS} steps"))
         } else {

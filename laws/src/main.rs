@@ -37,6 +37,12 @@ enum Task {
         /// The seed of the first schedule.
         #[arg(long, default_value_t = 0)]
         seed: u64,
+        /// Give some schedules more than three replicas, up to this number.
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=16))]
+        replicas: u8,
+        /// Give some schedules many elements, unusual keys, and characters beyond the Basic Multilingual Plane.
+        #[arg(long)]
+        wide_values: bool,
         /// Save a failure in this file, for `replay`.
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
@@ -176,8 +182,9 @@ fn report(failure: &Failure, save: Option<&Path>, html: Option<&Path>) -> u8 {
 fn main() -> ExitCode {
     let (task, mut settings) = (Task::parse(), Settings::default());
     let (outcome, common, save) = match &task {
-        Task::Check { spec, commands, runs, seed, save, common } => {
+        Task::Check { spec, commands, runs, seed, replicas, wide_values, save, common } => {
             (settings.runs, settings.seed) = (*runs, *seed);
+            (settings.replicas, settings.has_wide_values) = (usize::from(*replicas), *wide_values);
             let name = spec.as_deref().unwrap_or(Converges::NAME);
             (run_named(name, commands.clone(), Job { common, settings, saved: None }), common, save.as_deref())
         }

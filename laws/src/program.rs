@@ -17,7 +17,8 @@ use crate::spec::Spec;
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
 /// The operations that a program may list, besides `new`, `edit` and `read`.
-const OPTIONAL: [&str; 8] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size"];
+const OPTIONAL: [&str; 9] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", SET_CLOCK];
+const SET_CLOCK: &str = "set_wall_clock";
 
 #[derive(Deserialize)]
 struct Hello {
@@ -66,6 +67,7 @@ pub struct Program {
     timeout: Duration,
     child: Child,
     abilities: Abilities,
+    has_clock: bool,
     rejected: u64,
 }
 
@@ -77,8 +79,11 @@ impl Program {
     /// [`Error::Unusable`] if it cannot be started, or does not answer as the protocol says.
     pub fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
         let child = Child::start(&command).map_err(Error::Unusable)?;
-        let mut program = Self { command, timeout, child, abilities: Abilities::default(), rejected: 0 };
-        match program.greet().map_err(|fault| fault.message().to_owned()).and_then(|hello| hello.abilities()) {
+        let mut program =
+            Self { command, timeout, child, abilities: Abilities::default(), has_clock: false, rejected: 0 };
+        let hello = program.greet().map_err(|fault| fault.message().to_owned());
+        program.has_clock = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == SET_CLOCK));
+        match hello.and_then(|hello| hello.abilities()) {
             Ok(abilities) => program.abilities = abilities,
             Err(why) => return Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
         }
@@ -94,7 +99,13 @@ impl Program {
             Delivery::ExactlyOnce => "updates exactly once",
             Delivery::AnyOrder => "updates in any order",
         });
-        let others = [(merges, "states"), (saves, "saving"), (compacts, "compaction"), (undoes, "undo")];
+        let others = [
+            (merges, "states"),
+            (saves, "saving"),
+            (compacts, "compaction"),
+            (undoes, "undo"),
+            (self.has_clock, "skewed clocks"),
+        ];
         updates
             .into_iter()
             .chain(others.into_iter().filter_map(|(has, name)| has.then_some(name)))
@@ -185,6 +196,15 @@ impl<S: Spec> Subject<S> for Program {
 
     fn abilities(&self) -> Abilities {
         self.abilities
+    }
+
+    fn has_clock(&self) -> bool {
+        self.has_clock
+    }
+
+    fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault> {
+        let time = serde_json::value::to_raw_value(&time).map_err(|why| Fault::Broken(why.to_string()))?;
+        self.call(SET_CLOCK, at, Some(&time)).map(drop)
     }
 
     fn reset(&mut self, replicas: usize) -> Result<(), Fault> {

@@ -2,48 +2,19 @@
 
 use std::fmt;
 
-use fastrand::Rng;
-
-use crate::engine::schedule::{self, Drawing};
-use crate::engine::{self, Action, REPLICAS, Step};
+use crate::engine::{self, Action, REPLICAS, Step, schedule};
 use crate::failure::{Failure, Saved};
-use crate::spec::Spec;
-use crate::subject::Subject;
+use crate::plan::{GROWTH_EVERY, Plan, Planner};
+use crate::setup::{MAX_REPLICAS, Setup};
+use crate::spec::Variety::{Few, Many, Prefixes, Unusual};
+use crate::spec::{Spec, Variety};
+use crate::subject::{Fault, Subject};
 use crate::world::{self, Found};
-
-/// With a bound on size, one run in so many is long enough to show growth.
-const GROWTH_EVERY: u64 = 25;
-const GROWTH_STEPS: usize = 250;
-
-/// The shape of a run, which follows from its seed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Shape {
-    /// So many steps of all kinds.
-    Mixed(usize),
-    /// So many edits in bursts, after which counters have two or three digits.
-    Bursts(usize),
-    /// One replica makes more edits than a byte can count.
-    Marathon,
-}
-
-impl Shape {
-    const MARATHON_EDITS: usize = 300;
-
-    fn of(seed: u64, has_bound: bool) -> Self {
-        match seed {
-            _ if seed % 125 == 87 => Self::Marathon,
-            _ if seed % 125 == 62 => Self::Bursts(120),
-            _ if seed % 25 == 12 => Self::Bursts(40),
-            _ if has_bound && seed % GROWTH_EVERY == GROWTH_EVERY - 1 => Self::Mixed(GROWTH_STEPS),
-            _ => Self::Mixed(4 + (seed % 24) as usize),
-        }
-    }
-}
 
 /// A bound on the size of a replica, in the unit in which it measures itself. It must not depend on the number of edits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bound {
-    /// The size that is allowed in any case. There are three replicas.
+    /// The size that is allowed in any case. It is checked in runs of three replicas.
     pub base: u64,
     /// The further size that is allowed for each number, string or other primitive in the replica's value.
     pub per_element: u64,
@@ -59,11 +30,15 @@ pub struct Settings {
     pub seed: u64,
     /// The bound on the size of a replica, if it is to be checked.
     pub bound: Option<Bound>,
+    /// The most replicas in a run: from 3, the default, to 16.
+    pub replicas: usize,
+    /// Whether some runs have values of every [`Variety`]. By default they do not.
+    pub has_wide_values: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { runs: 1_000, seed: 0, bound: None }
+        Self { runs: 1_000, seed: 0, bound: None, replicas: REPLICAS, has_wide_values: false }
     }
 }
 
@@ -101,24 +76,50 @@ pub(crate) struct Search<'s, S, T> {
 
 impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
     /// Runs a schedule. Returns its number of edits if it passes.
-    fn run(&mut self, steps: &[Step<S::Command>], bound: Option<Bound>) -> Result<usize, Box<Found<S::Command>>> {
-        world::run(self.spec, self.subject, bound, steps)
+    fn run(
+        &mut self,
+        setup: &Setup,
+        steps: &[Step<S::Command>],
+        bound: Option<Bound>,
+    ) -> Result<usize, Box<Found<S::Command>>> {
+        world::run(self.spec, self.subject, setup, bound, steps)
     }
 
-    /// Draws a schedule, and returns it with the bound that holds in it. Large numbers take more room, so none does there.
-    fn draw(&self, seed: u64) -> (Vec<Step<S::Command>>, Option<Bound>) {
-        let (shape, has_edges) = (Shape::of(seed, self.settings.bound.is_some()), seed % 10 == 7);
-        let generate = &mut |random: &mut Rng| match has_edges && random.bool() {
-            true => self.spec.generate_edge(random),
-            false => self.spec.generate(random),
-        };
-        let mut drawing = Drawing::new(self.subject.abilities(), seed, generate);
-        match shape {
-            Shape::Mixed(length) => drawing.mixed(length),
-            Shape::Bursts(edits) => drawing.bursts(edits, None),
-            Shape::Marathon => drawing.bursts(Shape::MARATHON_EDITS, Some((seed / 125) as usize % REPLICAS)),
+    /// Returns the values that runs choose from, each as often as its weight.
+    fn varieties(&mut self) -> &'static [Option<Variety>] {
+        if self.settings.has_wide_values {
+            &[None, Some(Few), Some(Few), Some(Few), Some(Many), Some(Prefixes), Some(Unusual), Some(Unusual)]
+        } else if self.holds_prefixes() {
+            &[None, Some(Few), Some(Few), Some(Prefixes)]
+        } else {
+            &[None, Some(Few), Some(Few)]
         }
-        (drawing.finish(), self.settings.bound.filter(|_| matches!(shape, Shape::Mixed(_)) && !has_edges))
+    }
+
+    /// Returns whether the type can hold keys other than the usual ones. An adapter that knows only those is not wrong.
+    fn holds_prefixes(&mut self) -> bool {
+        let (commands, abilities) = (self.spec.trial_of_prefixes(), self.subject.abilities());
+        let mut passes =
+            |by_states| self.run(&Setup::default(), &schedule::trial(&commands, abilities, by_states), None).is_ok();
+        !commands.is_empty() && passes(false) && passes(true)
+    }
+
+    /// Shrinks the steps of a failure, and then its setup.
+    fn shrink(&mut self, found: Found<S::Command>, plan: Plan<S::Command>, seed: u64) -> Error {
+        let (spec, Plan { mut setup, bound, .. }) = (self.spec, plan);
+        let mut found =
+            engine::shrink(found, |it| spec.shrink(it), |it| self.run(&setup, it, bound).err().map(|it| *it));
+        let mut candidates = setup.simpler(schedule::replicas_of(&found.steps)).into_iter();
+        // A program that has crashed or hung is slow to try again.
+        while let (Fault::Violation(_), Some(simpler)) = (&found.fault, candidates.next()) {
+            if let Err(other) = self.run(&simpler, &found.steps, bound)
+                && matches!(other.fault, Fault::Violation(_))
+            {
+                (found, setup) = (*other, simpler);
+                candidates = setup.simpler(schedule::replicas_of(&found.steps)).into_iter();
+            }
+        }
+        failure::<S>(found, setup, bound, Some(seed))
     }
 
     fn check_abilities(&self) -> Result<(), Error> {
@@ -139,15 +140,24 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         if self.settings.bound.is_some() && self.settings.runs < GROWTH_EVERY {
             return Err(Error::Unusable(format!("a bound on size needs {GROWTH_EVERY} runs, one of which is long")));
         }
+        if !(REPLICAS..=MAX_REPLICAS).contains(&self.settings.replicas) {
+            return Err(Error::Unusable(format!("a check has {REPLICAS} to {MAX_REPLICAS} replicas")));
+        }
+        let planner = Planner {
+            spec: self.spec,
+            settings: self.settings,
+            abilities: self.subject.abilities(),
+            has_clock: self.subject.has_clock(),
+            varieties: self.varieties(),
+        };
         let mut edits = 0;
         for run in 0..self.settings.runs {
             let seed = self.settings.seed.wrapping_add(run);
-            let (steps, bound) = self.draw(seed);
-            edits += self.run(&steps, bound).map_err(|found| {
-                let spec = self.spec;
-                let found = engine::shrink(*found, |it| spec.shrink(it), |it| self.run(it, bound).err().map(|it| *it));
-                failure::<S>(found, bound, Some(seed))
-            })?;
+            let plan = planner.draw(seed);
+            match self.run(&plan.setup, &plan.steps, plan.bound) {
+                Ok(more) => edits += more,
+                Err(found) => return Err(self.shrink(*found, plan, seed)),
+            }
             progress(run + 1);
         }
         require_edits(edits > 0)
@@ -155,21 +165,25 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
 
     /// Runs a saved failure, and then syncs all replicas. Its bound on size holds unless the settings have one.
     pub(crate) fn replay(&mut self, saved: &str) -> Result<(), Error> {
-        self.settings.bound = self.settings.bound.or(Saved::read(saved).map_err(Error::Unusable)?.bound);
+        let Saved { bound, setup, .. } = Saved::read(saved).map_err(Error::Unusable)?;
+        self.settings.bound = self.settings.bound.or(bound);
         self.check_abilities()?;
         let (mut steps, abilities) = (Saved::steps::<S>(saved).map_err(Error::Unusable)?, self.subject.abilities());
         if let Some(lacking) = steps.iter().find_map(|step| step.1.lacks(abilities)) {
             return Err(Error::Unusable(format!("the saved failure needs a type that can {lacking}")));
         }
-        schedule::sync(&mut steps, 0, abilities, false);
+        if !setup.clocks.is_empty() && !self.subject.has_clock() {
+            return Err(Error::Unusable("the saved failure needs a type whose clock can be set".to_owned()));
+        }
+        schedule::sync(&mut steps, setup.replicas, 0, abilities, false);
         let bound = self.settings.bound;
-        let edits = self.run(&steps, bound).map_err(|found| failure::<S>(*found, bound, None))?;
+        let edits = self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup, bound, None))?;
         require_edits(edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
     }
 }
 
-fn failure<S: Spec>(found: Found<S::Command>, bound: Option<Bound>, seed: Option<u64>) -> Error {
-    let (saved, (rows, log)) = (Saved::write::<S>(found.fault.message(), bound, &found.steps), found.report);
+fn failure<S: Spec>(found: Found<S::Command>, setup: Setup, bound: Option<Bound>, seed: Option<u64>) -> Error {
+    let (saved, (rows, log)) = (Saved::write::<S>(found.fault.message(), bound, setup, &found.steps), found.report);
     Error::Failed(Box::new(Failure::new(found.fault, rows, saved, seed, log)))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Commands and values are JSON for programs in other languages. The README lists them all.
 
+#[cfg(feature = "quickcheck")]
+mod arbitrary;
 mod counter;
 mod document;
 mod list;
@@ -16,6 +18,8 @@ use fastrand::Rng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+#[cfg(feature = "quickcheck")]
+pub use arbitrary::FromArbitrary;
 pub use counter::{Counter, CounterCommand, GrowOnlyCounter};
 pub use document::{Document, DocumentCommand, DocumentValue};
 pub use list::{List, ListCommand, ListWithoutInterleaving};
@@ -25,6 +29,20 @@ pub use set::{AddWinsSet, GrowOnlySet, RemoveWinsSet, SetCommand};
 pub use tree::{Tree, TreeCommand, TreeNode};
 
 use crate::history::History;
+
+/// The values of a run, where they are not the usual ones. All but the first need [`wide_values`](crate::Check::wide_values).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Variety {
+    /// A part of the usual values, such as one key, so that all commands conflict.
+    Few,
+    /// Dozens of keys or elements. The run starts with 20 to 40 edits.
+    Many,
+    /// Keys or elements that start with each other. The named maps get them in any check, if the type can hold the key `xy`.
+    Prefixes,
+    /// Empty keys, separators, characters beyond the Basic Multilingual Plane, and numbers of 32 bits or more.
+    Unusual,
+}
 
 /// The commands and values of a type. Without [`Self::check`], replicas need only converge.
 pub trait Spec: Sized {
@@ -43,6 +61,18 @@ pub trait Spec: Sized {
     /// ten has them.
     fn generate_edge(&self, random: &mut Rng) -> Self::Command {
         self.generate(random)
+    }
+
+    /// Draws a command of a run that has one variety of values throughout.
+    fn generate_varied(&self, random: &mut Rng, variety: Variety) -> Self::Command {
+        let _ = variety;
+        self.generate(random)
+    }
+
+    /// Returns commands that show whether a type can take [`Variety::Prefixes`] without having asked for it.
+    #[doc(hidden)]
+    fn trial_of_prefixes(&self) -> Vec<Self::Command> {
+        Vec::new()
     }
 
     /// Adapts a command to the value of the replica that is about to execute it, or skips it. `number` counts the edits of

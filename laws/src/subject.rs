@@ -57,6 +57,11 @@ pub(crate) trait Subject<S: Spec> {
 
     fn abilities(&self) -> Abilities;
 
+    fn has_clock(&self) -> bool;
+
+    /// Sets a replica's wall clock, in milliseconds since 1970.
+    fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault>;
+
     /// Starts a run with new replicas.
     fn reset(&mut self, replicas: usize) -> Result<(), Fault>;
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::diagram::{Row, name};
-use crate::engine::{self, Action, REPLICAS, Step};
+use crate::engine::{self, Action, Step};
 use crate::history::{EDITS, Edit, History, View};
 use crate::search::Bound;
+use crate::setup::Setup;
 use crate::spec::{Spec, shown};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
@@ -37,6 +38,7 @@ struct World<'w, S: Spec, T: Subject<S>> {
     spec: &'w S,
     subject: &'w mut T,
     abilities: Abilities,
+    setup: &'w Setup,
     bound: Option<Bound>,
     sites: Vec<Site<S::Value>>,
     events: Vec<Event<T::Update>>,
@@ -59,6 +61,7 @@ struct World<'w, S: Spec, T: Subject<S>> {
 pub(crate) fn run<S: Spec, T: Subject<S>>(
     spec: &S,
     subject: &mut T,
+    setup: &Setup,
     bound: Option<Bound>,
     steps: &[Step<S::Command>],
 ) -> Result<usize, Box<Found<S::Command>>> {
@@ -68,6 +71,7 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
         spec,
         subject,
         abilities,
+        setup,
         bound,
         sites,
         events,
@@ -95,7 +99,8 @@ impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
     }
 
     fn finish(&mut self) -> Result<(), Fault> {
-        (0..REPLICAS).try_for_each(|at| if self.is_closed(self.sites[at].view) { self.specify(at) } else { Ok(()) })
+        (0..self.setup.replicas)
+            .try_for_each(|at| if self.is_closed(self.sites[at].view) { self.specify(at) } else { Ok(()) })
     }
 }
 
@@ -110,8 +115,8 @@ fn elements(value: &serde_json::Value) -> u64 {
 
 impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn start(&mut self) -> Result<(), Fault> {
-        self.subject.reset(REPLICAS)?;
-        for at in 0..REPLICAS {
+        self.subject.reset(self.setup.replicas)?;
+        for at in 0..self.setup.replicas {
             self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: None });
             self.check(at)?;
         }
@@ -123,12 +128,17 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         self.events.iter().enumerate().all(|(number, event)| !view.has(number) || view.covers(event.past))
     }
 
-    /// Adds the row of a step that is about to be taken.
-    fn begin(&mut self, at: usize, from: Option<usize>, text: String) {
+    /// Adds the row of a step that is about to be taken, and sets the replica's clock for it.
+    fn begin(&mut self, at: usize, from: Option<usize>, mut text: String) -> Result<(), Fault> {
+        let time = self.setup.clock(at).read(self.events.len());
+        if !self.setup.clocks.is_empty() {
+            text += &format!(", at {time} ms");
+        }
         let first = || self.sites.iter().map(|site| shown(&site.value)).collect();
         let mut values: Vec<String> = self.rows.last().map_or_else(first, |row| row.values.clone());
         "?".clone_into(&mut values[at]);
         self.rows.push(Row::new(text, Some(at), from, values));
+        if self.subject.has_clock() { self.subject.set_clock(at, time) } else { Ok(()) }
     }
 
     fn take(&mut self, at: usize, action: &Action<S::Command>) -> Result<(), Fault> {
@@ -139,29 +149,29 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             Action::Undo(label) => self.undo(at, *label),
             Action::Apply(label) => self.labels.get(label).copied().map_or(Ok(()), |number| self.apply(at, number)),
             Action::Merge(from) if self.is_closed(self.sites[*from].view) => {
-                self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)));
+                self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)))?;
                 let state = self.subject.state(*from)?;
                 self.subject.merge(at, &state)?;
                 self.settle(at, view.union(self.sites[*from].view), "merging a state that has nothing new")
             }
             Action::Send(label) if self.is_closed(view) => {
-                self.begin(at, None, format!("{who} sends its state"));
+                self.begin(at, None, format!("{who} sends its state"))?;
                 self.states.insert(*label, (self.subject.state(at)?, view, at, self.rows.len()));
                 self.settle(at, view, "sending its state")
             }
             Action::Receive(label) => {
                 let Some(&(_, sent, from, row)) = self.states.get(label) else { return Ok(()) };
-                self.begin(at, Some(from), format!("{who} <- state of step {row}"));
+                self.begin(at, Some(from), format!("{who} <- state of step {row}"))?;
                 self.subject.merge(at, &self.states[label].0)?;
                 self.settle(at, view.union(sent), "merging a state that has nothing new")
             }
             Action::Reload => {
-                self.begin(at, None, format!("{who} saves and loads"));
+                self.begin(at, None, format!("{who} saves and loads"))?;
                 self.subject.reload(at)?;
                 self.settle(at, view, "saving and loading")
             }
             Action::Compact if self.sites.iter().all(|site| site.view == view) => {
-                self.begin(at, None, format!("{who} compacts"));
+                self.begin(at, None, format!("{who} compacts"))?;
                 (self.stable, self.states) = (view, BTreeMap::new());
                 self.subject.compact(at)?;
                 self.settle(at, view, "compaction").and_then(|()| self.measure(at))
@@ -173,7 +183,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn edit(&mut self, at: usize, label: usize, command: &S::Command) -> Result<(), Fault> {
         let (before, number, past) = (self.sites[at].value.clone(), self.events.len(), self.sites[at].view);
         let Some(command) = self.spec.fit(command, &before, number) else { return Ok(()) };
-        self.begin(at, None, format!("{}: {}", name(at), spoken(&command)));
+        self.begin(at, None, format!("{}: {}", name(at), spoken(&command)))?;
         let Some(update) = self.subject.edit(at, &command)? else {
             self.rows.last_mut().into_iter().for_each(|row| row.step += ", rejected");
             return self.settle(at, past, "a rejected command");
@@ -188,7 +198,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     }
 
     fn undo(&mut self, at: usize, label: usize) -> Result<(), Fault> {
-        self.begin(at, None, format!("{}: undo", name(at)));
+        self.begin(at, None, format!("{}: undo", name(at)))?;
         let expected = self.sites[at].undone.take();
         match self.subject.undo(at)? {
             Some(update) => {
@@ -226,7 +236,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             at,
             Some(*replica),
             format!("{} <- update of step {row}{}", name(at), if is_repeated { ", again" } else { "" }),
-        );
+        )?;
         self.subject.apply(at, &self.events[number].update)?;
         self.settle(at, view.with(number), "applying an update a second time")
     }

@@ -2,12 +2,14 @@
 //!
 //! A step names an earlier one by its label, so any step can be left out. One that does not apply is skipped.
 
+mod swarm;
+
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::subject::Abilities;
 
-/// The number of replicas.
+/// The number of replicas, unless a check asks for more.
 pub const REPLICAS: usize = 3;
 /// The labels from here on are those of the states that a sync sends.
 const SYNC_LABELS: usize = 1_000;
@@ -56,6 +58,12 @@ impl<C> Action<C> {
     }
 }
 
+/// Returns the number of replicas up to the last that the steps name, and at least the usual one.
+pub(crate) fn replicas_of<C>(steps: &[Step<C>]) -> usize {
+    let last = |Step(at, action): &Step<C>| if let Action::Merge(from) = action { *at.max(from) } else { *at };
+    steps.iter().map(|step| last(step).saturating_add(1)).fold(REPLICAS, usize::max)
+}
+
 fn updates<C>(steps: &[Step<C>]) -> Vec<usize> {
     steps
         .iter()
@@ -64,20 +72,36 @@ fn updates<C>(steps: &[Step<C>]) -> Vec<usize> {
 }
 
 /// Appends the steps that bring every replica all edits, each in another order. It has those before the index `since`.
-pub(crate) fn sync<C>(steps: &mut Vec<Step<C>>, since: usize, abilities: Abilities, by_states: bool) {
+pub(crate) fn sync<C>(steps: &mut Vec<Step<C>>, replicas: usize, since: usize, abilities: Abilities, by_states: bool) {
     if abilities.merges && (by_states || abilities.delivery.is_none()) {
         let sent = steps.len();
-        steps.extend((0..REPLICAS).map(|at| Step(at, Action::Send(SYNC_LABELS + sent + at))));
-        for (at, from) in (0..REPLICAS).flat_map(|at| (1..=REPLICAS).map(move |next| (at, (at + next) % REPLICAS))) {
+        steps.extend((0..replicas).map(|at| Step(at, Action::Send(SYNC_LABELS + sent + at))));
+        for (at, from) in (0..replicas).flat_map(|at| (1..=replicas).map(move |next| (at, (at + next) % replicas))) {
             steps.push(Step(at, Action::Receive(SYNC_LABELS + sent + from)));
         }
     }
     // An update that came too early for causal delivery gets its turn in the second pass.
     let labels = if abilities.delivery.is_some() { updates(&steps[since..]) } else { Vec::new() };
-    for at in 0..REPLICAS {
+    for at in 0..replicas {
         let backwards = labels.iter().rev().filter(|_| at % 2 == 1);
         steps.extend(backwards.chain(&labels).map(|label| Step(at, Action::Apply(*label))));
     }
+}
+
+/// Returns a schedule that takes each command through every ability of a type, without any concurrency.
+pub(crate) fn trial<C: Clone>(commands: &[C], abilities: Abilities, by_states: bool) -> Vec<Step<C>> {
+    let mut steps = Vec::new();
+    for (label, command) in commands.iter().enumerate() {
+        let since = steps.len();
+        steps.push(Step(0, Action::Edit(label, command.clone())));
+        if abilities.undoes && label + 1 == commands.len() {
+            steps.push(Step(0, Action::Undo(label + 1)));
+        }
+        sync(&mut steps, REPLICAS, since, abilities, by_states);
+        steps.extend([Action::Compact, Action::Reload].map(|action| Step(1, action)));
+    }
+    steps.retain(|step| step.1.lacks(abilities).is_none());
+    steps
 }
 
 /// A schedule that is being drawn.
@@ -86,6 +110,9 @@ pub(crate) struct Drawing<'d, C> {
     abilities: Abilities,
     generate: &'d mut dyn FnMut(&mut Rng) -> C,
     random: Rng,
+    replicas: usize,
+    /// The replicas that take the steps of a swarm run.
+    active: Vec<usize>,
     /// Some runs use only updates or only states, and each has its own share of edits.
     mix: u8,
     edit_share: u8,
@@ -105,6 +132,8 @@ impl<'d, C: Clone> Drawing<'d, C> {
             abilities,
             generate,
             random,
+            replicas: REPLICAS,
+            active: (0..REPLICAS).collect(),
             mix,
             edit_share,
             labels: 0..,
@@ -123,7 +152,7 @@ impl<'d, C: Clone> Drawing<'d, C> {
 
     fn sync(&mut self) {
         let by_states = !self.applies();
-        sync(&mut self.steps, self.synced, self.abilities, by_states);
+        sync(&mut self.steps, self.replicas, self.synced, self.abilities, by_states);
     }
 
     /// Appends about so many steps of all kinds.
@@ -187,7 +216,7 @@ impl<'d, C: Clone> Drawing<'d, C> {
     pub(crate) fn finish(mut self) -> Vec<Step<C>> {
         self.sync();
         if self.abilities.compacts {
-            self.steps.extend((0..REPLICAS).map(|at| Step(at, Action::Compact)));
+            self.steps.extend((0..self.replicas).map(|at| Step(at, Action::Compact)));
         }
         self.steps
     }

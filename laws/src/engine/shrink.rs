@@ -2,7 +2,8 @@
 
 use std::mem::discriminant;
 
-use crate::engine::{Action, Fault, Found, REPLICAS, Step};
+use crate::engine::schedule::replicas_of;
+use crate::engine::{Action, Fault, Found, Step};
 
 /// The most schedules that are tried to shrink a violation, and a crash, after which a program must start again.
 const TRIES: usize = 3_000;
@@ -41,7 +42,8 @@ fn smaller<'s, C: Clone>(
     simpler: &'s impl Fn(&C) -> Vec<C>,
 ) -> impl Iterator<Item = Vec<Step<C>>> + 's {
     let only = move |keeps: &dyn Fn(&Step<C>) -> bool| Vec::from_iter(steps.iter().filter(|it| keeps(it)).cloned());
-    let of_replicas = (0..REPLICAS).filter(|_| steps.len() > STEPS_PER_TRY);
+    let replicas = replicas_of(steps);
+    let of_replicas = (0..replicas).filter(|_| steps.len() > STEPS_PER_TRY);
     let of_replicas = of_replicas.flat_map(move |at| [only(&|step| step.0 == at), only(&|step| step.0 != at)]);
     let lengths = std::iter::successors(Some(steps.len() / 2), |length| Some(length / 2));
     let shorter = lengths.take_while(|length| *length > 0).flat_map(move |length| {
@@ -51,7 +53,7 @@ fn smaller<'s, C: Clone>(
     let replaced = steps.iter().enumerate().flat_map(move |(index, Step(at, action))| {
         let others: Vec<Action<C>> = match action {
             Action::Edit(label, command) => simpler(command).into_iter().map(|it| Action::Edit(*label, it)).collect(),
-            Action::Receive(_) => (0..REPLICAS).map(Action::Merge).collect(),
+            Action::Receive(_) => (0..replicas).map(Action::Merge).collect(),
             Action::Crash(lost) => (0..*lost).map(Action::Crash).collect(),
             _ => Vec::new(),
         };
@@ -62,14 +64,23 @@ fn smaller<'s, C: Clone>(
 
 /// Returns the schedules with fewer replicas, or with the same ones under earlier names.
 fn renamed<C: Clone>(steps: &[Step<C>]) -> impl Iterator<Item = Vec<Step<C>>> + '_ {
-    // Each renaming gives the new names of the replicas 0, 1 and 2.
-    const RENAMINGS: [[usize; REPLICAS]; 6] = [[0, 0, 2], [1, 0, 2], [0, 1, 0], [2, 1, 0], [0, 1, 1], [0, 2, 1]];
-    let rename = |names: [usize; REPLICAS]| -> Vec<Step<C>> {
+    // A renaming gives each replica its new name. It joins a replica to an earlier one, or swaps the two.
+    let (replicas, mut renamings) = (replicas_of(steps), Vec::new());
+    for late in 1..replicas {
+        for early in 0..late {
+            let mut names: Vec<usize> = (0..replicas).collect();
+            names[late] = early;
+            renamings.push(names.clone());
+            names[early] = late;
+            renamings.push(names);
+        }
+    }
+    let rename = |names: Vec<usize>| -> Vec<Step<C>> {
         let action = |action: &Action<C>| match action {
             Action::Merge(from) => Action::Merge(names[*from]),
             other => other.clone(),
         };
         steps.iter().map(|Step(at, it)| Step(names[*at], action(it))).collect()
     };
-    RENAMINGS.into_iter().map(rename).filter(|other| other.iter().map(|it| it.0).lt(steps.iter().map(|it| it.0)))
+    renamings.into_iter().map(rename).filter(|other| other.iter().map(|it| it.0).lt(steps.iter().map(|it| it.0)))
 }

@@ -4,13 +4,13 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
-use crate::spec::{Spec, expect};
+use crate::spec::{Spec, Variety, expect};
 
 /// The command of a counter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CounterCommand {
-    /// The amount, never 0. It is mostly from -3 to 3, and at most 65,536 either way.
+    /// The amount, never 0. It is mostly from -3 to 3, and at most 65,536 either way, or 2³² with wide values.
     pub add: i64,
 }
 
@@ -39,6 +39,15 @@ macro_rules! counter {
 
             fn generate_edge(&self, random: &mut Rng) -> CounterCommand {
                 CounterCommand { add: self.generate(random).add.signum() * random.choice(EDGES).unwrap_or(1) }
+            }
+
+            fn generate_varied(&self, random: &mut Rng, variety: Variety) -> CounterCommand {
+                let usual = self.generate(random);
+                if variety == Variety::Unusual && random.bool() {
+                    CounterCommand { add: usual.add.signum() << random.u8(31..=32) }
+                } else {
+                    usual
+                }
             }
 
             fn shrink(&self, command: &CounterCommand) -> Vec<CounterCommand> {

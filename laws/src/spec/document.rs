@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
-use crate::spec::{Spec, shown};
+use crate::spec::{Spec, Variety, shown};
 
 /// The least number that is pushed. The arrays that are set have smaller ones.
 const PUSHED: u32 = 100;
@@ -153,6 +153,15 @@ impl Spec for Document {
             10 => CreateRecord,
             11 => EditRecord,
             _ => RemoveRecord,
+        }
+    }
+
+    fn generate_varied(&self, random: &mut Rng, variety: Variety) -> DocumentCommand {
+        match (variety, self.generate(random)) {
+            (Variety::Few, Write(..)) => Write("x".to_owned(), 0),
+            (Variety::Few, Rewrite(..)) => Rewrite("x".to_owned(), 0),
+            (Variety::Unusual, SetText(text)) => SetText(format!("\u{1f600}{text}")),
+            (_, usual) => usual,
         }
     }
 

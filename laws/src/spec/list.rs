@@ -6,12 +6,12 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
-use crate::spec::{Spec, shown};
+use crate::spec::{Spec, Variety, shown};
 
 /// A drawn index from here on stands for the end of the list.
 const END: usize = 1_000;
 
-/// A command of a list. Its index is in range.
+/// A command of a list. Its index is in range, and counts code points.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -31,13 +31,15 @@ pub struct List;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ListWithoutInterleaving;
 
-/// The drawn characters that stand for elements of two and of three bytes in UTF-8.
+/// The drawn characters that stand for elements of two, three and four bytes in UTF-8.
 const CYRILLIC: char = '\u{400}';
 const CHINESE: char = '\u{4e00}';
+const ASTRAL: char = '\u{1f600}';
 
-/// Returns the element that an edit inserts. Each is one UTF-16 code unit.
+/// Returns the element that an edit inserts. Only an astral one is two UTF-16 code units.
 fn element(drawn: char, number: usize) -> char {
     match drawn {
+        ASTRAL => (ASTRAL..).nth(number),
         CYRILLIC if number < 128 => (CYRILLIC..).nth(number),
         CYRILLIC | CHINESE => (CHINESE..).nth(number),
         _ => ('a'..='z').chain('A'..='Z').chain('\u{100}'..).nth(number),
@@ -123,6 +125,19 @@ macro_rules! list {
                 )
             }
 
+            fn generate_varied(&self, random: &mut Rng, variety: Variety) -> ListCommand {
+                match (variety, self.generate(random)) {
+                    (Variety::Few, ListCommand::Insert(_, drawn)) => ListCommand::Insert(random.usize(..2), drawn),
+                    (Variety::Few, ListCommand::Remove(_)) => ListCommand::Remove(random.usize(..2)),
+                    (Variety::Many, ListCommand::Insert(_, drawn)) => ListCommand::Insert(random.usize(..64), drawn),
+                    (Variety::Many, ListCommand::Remove(_)) => ListCommand::Remove(random.usize(..64)),
+                    (Variety::Unusual, ListCommand::Insert(index, _)) if random.bool() => {
+                        ListCommand::Insert(index, ASTRAL)
+                    }
+                    (_, usual) => usual,
+                }
+            }
+
             fn fit(&self, command: &ListCommand, before: &Vec<char>, number: usize) -> Option<ListCommand> {
                 let within = |index: usize, last: usize| if index >= END { last } else { index % (last + 1) };
                 Some(match *command {
@@ -135,7 +150,7 @@ macro_rules! list {
 
             fn shrink(&self, command: &ListCommand) -> Vec<ListCommand> {
                 match *command {
-                    ListCommand::Insert(index, drawn @ (CYRILLIC | CHINESE)) => {
+                    ListCommand::Insert(index, drawn @ (CYRILLIC | CHINESE | ASTRAL)) => {
                         let first = (index > 0).then_some(ListCommand::Insert(0, drawn));
                         [ListCommand::Insert(index, '?')].into_iter().chain(first).collect()
                     }

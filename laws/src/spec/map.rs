@@ -1,4 +1,4 @@
-//! Maps with the keys `x` and `y`. A replica removes only keys that it has.
+//! Maps, whose usual keys are `x` and `y`. A replica removes only keys that it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::History;
 use crate::spec::register::{drawn, drawn_edge, expect_one_of, fitted};
-use crate::spec::{Spec, expect};
+use crate::spec::{Spec, Variety, expect};
 
 const KEYS: [&str; 2] = ["x", "y"];
 
 fn key(random: &mut Rng) -> String {
     KEYS[random.usize(..3) / 2].to_owned()
+}
+
+/// The key that starts with a usual one.
+const LONGER_KEY: &str = "xy";
+/// The last two sort one way in UTF-8, and the other way in UTF-16.
+const UNUSUAL_KEYS: [&str; 8] = ["", "x", "X", "x.y", "x/y", "x\u{1f600}", "\u{ff58}", "\u{1f600}"];
+
+fn varied_key(random: &mut Rng, variety: Variety) -> String {
+    match variety {
+        Variety::Few => KEYS[0].to_owned(),
+        Variety::Many => format!("k{}", random.u8(..40)),
+        Variety::Prefixes => [KEYS[0], KEYS[0], LONGER_KEY, LONGER_KEY, KEYS[1]][random.usize(..5)].to_owned(),
+        Variety::Unusual => UNUSUAL_KEYS[random.usize(..UNUSUAL_KEYS.len())].to_owned(),
+    }
+}
+
+/// Returns the key to remove. One of many keys is seldom there, so the next one stands in for it.
+fn key_to_remove<V>(drawn: &String, before: &BTreeMap<String, V>) -> Option<String> {
+    let (next, _) = before.range::<String, _>(drawn..).next()?;
+    (next == drawn || !KEYS.contains(&drawn.as_str())).then(|| next.clone())
+}
+
+/// Returns the keys that the edits may name.
+fn keys<'h, S: Spec>(history: &History<'h, S>, key_of: fn(&S::Command) -> &str) -> Vec<&'h str> {
+    let mut keys = KEYS.to_vec();
+    for edit in history.iter() {
+        let key = key_of(&edit.command);
+        if !matches!(key.as_bytes(), [b'x' | b'y']) && !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    keys
 }
 
 /// A command of a map of registers.
@@ -24,6 +56,13 @@ pub enum MapCommand {
     Set(String, u32),
     /// Removes a key that is there.
     Remove(String),
+}
+
+impl MapCommand {
+    fn key(&self) -> &str {
+        let (Self::Set(key, _) | Self::Remove(key)) = self;
+        key
+    }
 }
 
 /// A map in which one of a key's latest commands wins, be it a removal.
@@ -48,16 +87,17 @@ fn check_each<S: Spec<Command = MapCommand>, const ADD_WINS: bool>(
     history: &History<'_, S>,
     map: &BTreeMap<String, u32>,
 ) -> Result<(), String> {
-    KEYS.into_iter().chain(map.keys().map(String::as_str)).try_for_each(|key| {
+    keys(history, MapCommand::key).into_iter().chain(map.keys().map(String::as_str)).try_for_each(|key| {
         let allowed = latest(history, key).into_iter().filter(|value| value.is_some() || !ADD_WINS).collect();
         expect_one_of(map.get(key).copied(), &allowed).map_err(|why| format!("under {key:?} it {why}"))
     })
 }
 
 fn check_all(history: &History<'_, MultiValueMap>, map: &BTreeMap<String, BTreeSet<u32>>) -> Result<(), String> {
-    let values =
-        KEYS.map(|key| (key.to_owned(), latest(history, key).into_iter().flatten().collect::<BTreeSet<u32>>()));
-    expect(map, &values.into_iter().filter(|(_, values)| !values.is_empty()).collect())
+    let values = keys(history, MapCommand::key)
+        .into_iter()
+        .map(|key| (key.to_owned(), latest(history, key).into_iter().flatten().collect::<BTreeSet<u32>>()));
+    expect(map, &values.filter(|(_, values)| !values.is_empty()).collect())
 }
 
 macro_rules! map {
@@ -80,10 +120,20 @@ macro_rules! map {
                 MapCommand::Set(key(random), drawn_edge(random))
             }
 
+            fn generate_varied(&self, random: &mut Rng, variety: Variety) -> MapCommand {
+                let key = varied_key(random, variety);
+                if random.u8(..5) < 2 { MapCommand::Remove(key) } else { MapCommand::Set(key, drawn(random)) }
+            }
+
+            fn trial_of_prefixes(&self) -> Vec<MapCommand> {
+                let set = |key: &str| MapCommand::Set(key.to_owned(), 1);
+                vec![set("x"), set("y"), set(LONGER_KEY), MapCommand::Remove(LONGER_KEY.to_owned()), set(LONGER_KEY)]
+            }
+
             fn fit(&self, command: &MapCommand, before: &Self::Value, number: usize) -> Option<MapCommand> {
                 match command {
                     MapCommand::Set(key, value) => Some(MapCommand::Set(key.clone(), fitted(*value, number))),
-                    MapCommand::Remove(key) => before.contains_key(key).then(|| command.clone()),
+                    MapCommand::Remove(key) => key_to_remove(key, before).map(MapCommand::Remove),
                 }
             }
 
@@ -132,19 +182,33 @@ impl Spec for MapOfSets {
         if random.u8(..3) == 0 { MapOfSetsCommand::Remove(key) } else { MapOfSetsCommand::Add(key, random.u32(..2)) }
     }
 
+    fn generate_varied(&self, random: &mut Rng, variety: Variety) -> MapOfSetsCommand {
+        let key = varied_key(random, variety);
+        if random.u8(..5) < 2 { MapOfSetsCommand::Remove(key) } else { MapOfSetsCommand::Add(key, random.u32(..2)) }
+    }
+
+    fn trial_of_prefixes(&self) -> Vec<MapOfSetsCommand> {
+        let add = |key: &str| MapOfSetsCommand::Add(key.to_owned(), 0);
+        vec![add("x"), add("y"), add(LONGER_KEY), MapOfSetsCommand::Remove(LONGER_KEY.to_owned()), add(LONGER_KEY)]
+    }
+
     fn fit(&self, command: &MapOfSetsCommand, before: &Self::Value, _: usize) -> Option<MapOfSetsCommand> {
-        Some(command.clone()).filter(|it| !matches!(it, MapOfSetsCommand::Remove(key) if !before.contains_key(key)))
+        match command {
+            MapOfSetsCommand::Add(..) => Some(command.clone()),
+            MapOfSetsCommand::Remove(key) => key_to_remove(key, before).map(MapOfSetsCommand::Remove),
+        }
     }
 
     fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {
         let mut expected = Self::Value::new();
-        let removed =
-            KEYS.map(|key| history.seen_by(|it| matches!(it, MapOfSetsCommand::Remove(other) if other == key)));
-        for edit in history.iter() {
-            if let MapOfSetsCommand::Add(key, element) = &edit.command
-                && !KEYS.iter().zip(&removed).any(|(other, removed)| other == key && removed.has(edit.number))
-            {
-                expected.entry(key.clone()).or_default().insert(*element);
+        for key in keys(history, |(MapOfSetsCommand::Add(key, _) | MapOfSetsCommand::Remove(key))| key) {
+            let removed = history.seen_by(|it| matches!(it, MapOfSetsCommand::Remove(other) if other == key));
+            for edit in history.iter().filter(|edit| !removed.has(edit.number)) {
+                if let MapOfSetsCommand::Add(other, element) = &edit.command
+                    && other == key
+                {
+                    expected.entry(other.clone()).or_default().insert(*element);
+                }
             }
         }
         expect(value, &expected)

@@ -1,4 +1,4 @@
-//! Sets of small numbers. A replica removes only elements that it has.
+//! Sets of numbers. A replica removes only elements that it has.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,20 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
-use crate::spec::{Spec, expect};
+use crate::spec::{Spec, Variety, expect};
 
-/// The number of different elements.
+/// The number of the usual elements.
 const ELEMENTS: u32 = 3;
+
+fn element(random: &mut Rng, variety: Variety) -> u32 {
+    match variety {
+        Variety::Few => 0,
+        Variety::Many => random.u32(..100),
+        Variety::Prefixes => [1, 10, 100][random.usize(..3)],
+        // The first three are the same in their low bits.
+        Variety::Unusual => [0, 1 << 8, 1 << 16, 1 << 31, u32::MAX][random.usize(..5)],
+    }
+}
 
 /// A command of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +47,26 @@ pub struct AddWinsSet;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RemoveWinsSet;
 
+/// Returns the elements that may have been added.
+fn elements<S: Spec<Command = SetCommand>>(history: &History<'_, S>) -> Vec<u32> {
+    let mut elements: Vec<u32> = (0..ELEMENTS).collect();
+    for edit in &history.0 {
+        if let SetCommand::Add(element @ ELEMENTS..) = edit.command
+            && !elements.contains(&element)
+        {
+            elements.push(element);
+        }
+    }
+    elements
+}
+
 /// Returns the elements with an addition that no removal saw.
 fn add_wins<S: Spec<Command = SetCommand>>(history: &History<'_, S>, _: &BTreeSet<u32>) -> BTreeSet<u32> {
     let is_there = |element: &u32| {
         let removed = history.seen_by(|command| *command == SetCommand::Remove(*element));
         history.iter().any(|edit| edit.command == SetCommand::Add(*element) && !removed.has(edit.number))
     };
-    (0..ELEMENTS).filter(is_there).collect()
+    elements(history).into_iter().filter(is_there).collect()
 }
 
 fn remove_wins<S: Spec<Command = SetCommand>>(history: &History<'_, S>, value: &BTreeSet<u32>) -> BTreeSet<u32> {
@@ -54,7 +77,7 @@ fn remove_wins<S: Spec<Command = SetCommand>>(history: &History<'_, S>, value: &
             adds.clone().count() > 0 && removals.clone().all(|removal| adds.clone().any(|add| add.saw(removal)));
         adds.clone().any(|add| removals.clone().all(|removal| add.saw(removal))) || (may_be && value.contains(element))
     };
-    (0..ELEMENTS).filter(is_there).collect()
+    elements(history).into_iter().filter(is_there).collect()
 }
 
 macro_rules! set {
@@ -70,8 +93,22 @@ macro_rules! set {
                 if $removes && random.bool() { SetCommand::Remove(element) } else { SetCommand::Add(element) }
             }
 
+            fn generate_varied(&self, random: &mut Rng, variety: Variety) -> SetCommand {
+                let element = element(random, variety);
+                // A set of many elements must grow.
+                let is_removal = $removes && random.u8(..4) < if variety == Variety::Many { 1 } else { 2 };
+                if is_removal { SetCommand::Remove(element) } else { SetCommand::Add(element) }
+            }
+
             fn fit(&self, command: &SetCommand, before: &BTreeSet<u32>, _: usize) -> Option<SetCommand> {
-                Some(command.clone()).filter(|it| !matches!(it, SetCommand::Remove(element) if !before.contains(element)))
+                match *command {
+                    // One of many elements is seldom there, so the next one stands in for it.
+                    SetCommand::Remove(element @ ELEMENTS..) => {
+                        before.range(element..).next().copied().map(SetCommand::Remove)
+                    }
+                    SetCommand::Remove(element) if !before.contains(&element) => None,
+                    _ => Some(command.clone()),
+                }
             }
 
             fn check(&self, history: &History<'_, Self>, value: &BTreeSet<u32>) -> Result<(), String> {

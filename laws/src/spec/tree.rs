@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
 use crate::spec::register::expect_one_of;
-use crate::spec::{Spec, expect, shown};
+use crate::spec::{Spec, Variety, expect, shown};
 
 /// A command of a tree. Its nodes exist, its index is in range, and no node moves into its own subtree. A parent of `None` is
 /// the top level.
@@ -230,6 +230,26 @@ impl Spec for Tree {
             3..8 => TreeCommand::Move(node, parent, index),
             8 => TreeCommand::Remove(node),
             _ => TreeCommand::Write(node, 0),
+        }
+    }
+
+    fn generate_varied(&self, random: &mut Rng, variety: Variety) -> TreeCommand {
+        match (variety, self.generate(random)) {
+            // Moves of the first nodes under each other conflict, and close cycles.
+            (Variety::Few, TreeCommand::Move(node, parent, index)) => {
+                TreeCommand::Move(node % 2, parent.map(|parent| parent % 2), index)
+            }
+            (Variety::Many, TreeCommand::Move(..)) => {
+                let (node, parent, index) = (random.u32(..32), Some(random.u32(..32)), random.usize(..16));
+                if random.bool() {
+                    TreeCommand::Insert(0, parent, index)
+                } else {
+                    TreeCommand::Move(node, parent, index)
+                }
+            }
+            (Variety::Many, TreeCommand::Remove(_)) => TreeCommand::Remove(random.u32(..32)),
+            (Variety::Many, TreeCommand::Write(..)) => TreeCommand::Write(random.u32(..32), 0),
+            (_, usual) => usual,
         }
     }
 

@@ -1,0 +1,105 @@
+//! Draws a run from its seed: its shape, its values, its replicas and their clocks.
+
+use fastrand::Rng;
+
+use crate::engine::schedule::Drawing;
+use crate::engine::{Abilities, REPLICAS, Step};
+use crate::search::{Bound, Settings};
+use crate::setup::Setup;
+use crate::spec::{Spec, Variety};
+
+/// With a bound on size, one run in so many is long enough to show growth.
+pub(crate) const GROWTH_EVERY: u64 = 25;
+const GROWTH_STEPS: usize = 250;
+const MARATHON_EDITS: usize = 300;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// So many steps of all kinds.
+    Mixed(usize),
+    /// So many edits in bursts, after which counters have two or three digits.
+    Bursts(usize),
+    /// One replica makes more edits than a byte can count.
+    Marathon,
+    /// Its own choice of replicas, values and kinds of steps.
+    Swarm,
+}
+
+impl Shape {
+    fn of(seed: u64, has_bound: bool) -> Self {
+        match seed {
+            _ if seed % 125 == 87 => Self::Marathon,
+            _ if seed % 125 == 62 => Self::Bursts(120),
+            _ if seed % 25 == 12 => Self::Bursts(40),
+            _ if has_bound && seed % GROWTH_EVERY == GROWTH_EVERY - 1 => Self::Mixed(GROWTH_STEPS),
+            // The shortest mixed runs come first, for simple bugs. More of them would find little.
+            _ if seed >= 24 && seed % 24 < 12 => Self::Swarm,
+            _ => Self::Mixed(4 + (seed % 24) as usize),
+        }
+    }
+}
+
+/// One run.
+pub(crate) struct Plan<C> {
+    pub(crate) setup: Setup,
+    pub(crate) steps: Vec<Step<C>>,
+    /// The bound that holds in it. It is meant for three replicas and the usual values.
+    pub(crate) bound: Option<Bound>,
+}
+
+/// What the runs of one search are drawn from.
+pub(crate) struct Planner<'p, S> {
+    pub(crate) spec: &'p S,
+    pub(crate) settings: Settings,
+    pub(crate) abilities: Abilities,
+    pub(crate) has_clock: bool,
+    /// The values that a swarm run chooses from. `None` stands for the usual ones.
+    pub(crate) varieties: &'static [Option<Variety>],
+}
+
+impl<S: Spec> Planner<'_, S> {
+    pub(crate) fn draw(&self, seed: u64) -> Plan<S::Command> {
+        let (shape, has_edges) = (Shape::of(seed, self.settings.bound.is_some()), seed % 10 == 7);
+        // The steps have a generator of their own, so that a seed gives the same ones with and without clocks.
+        let mut random = Rng::with_seed(!seed);
+        let (mut setup, mut variety) = (Setup::default(), None);
+        if shape == Shape::Swarm {
+            variety = self.varieties[random.usize(..self.varieties.len())];
+            setup.replicas = self.replicas(&mut random);
+        }
+        let generate = &mut |random: &mut Rng| match variety {
+            Some(variety) => self.spec.generate_varied(random, variety),
+            None if has_edges && random.bool() => self.spec.generate_edge(random),
+            None => self.spec.generate(random),
+        };
+        let mut drawing = Drawing::new(self.abilities, seed, generate);
+        match shape {
+            Shape::Mixed(length) => drawing.mixed(length),
+            Shape::Bursts(edits) => drawing.bursts(edits, None),
+            Shape::Marathon => drawing.bursts(MARATHON_EDITS, Some((seed / 125) as usize % REPLICAS)),
+            Shape::Swarm => {
+                drawing.cast(setup.replicas);
+                let common = if variety == Some(Variety::Many) { 40 } else { [0, 0, 4][random.usize(..3)] };
+                drawing.common_start(random.usize(common / 2..=common));
+                if random.bool() {
+                    drawing.crossings(random.usize(1..4));
+                } else {
+                    drawing.weighted(random.usize(4..10) * setup.replicas.min(8));
+                }
+            }
+        }
+        if self.has_clock && random.bool() {
+            setup.skew(&mut random);
+        }
+        let bound = self.settings.bound.filter(|_| matches!(shape, Shape::Mixed(_)) && !has_edges);
+        Plan { setup, steps: drawing.finish(), bound }
+    }
+
+    fn replicas(&self, random: &mut Rng) -> usize {
+        match random.u8(..6) {
+            0 => self.settings.replicas,
+            1 => random.usize(REPLICAS..=self.settings.replicas),
+            _ => REPLICAS,
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! What is fixed for a whole run: the number of replicas, and how their clocks go.
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+use crate::engine::REPLICAS;
+
+/// The most replicas in a run. A sync takes the square of this in steps.
+pub(crate) const MAX_REPLICAS: usize = 16;
+
+/// The wall clock of a replica. The right one advances by a millisecond with each edit of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Clock {
+    Right,
+    /// It is ahead by so little that the others soon show the same times.
+    SlightlyAhead,
+    Ahead,
+    Behind,
+    Stopped,
+    /// It is set back after every fourth edit of the run.
+    SetBack,
+}
+
+impl Clock {
+    const ALL: [Self; 6] = [Self::Right, Self::SlightlyAhead, Self::Ahead, Self::Behind, Self::Stopped, Self::SetBack];
+
+    /// Returns the milliseconds since 1970 after so many edits.
+    pub(crate) fn read(self, edits: usize) -> u64 {
+        const START: u64 = 1_800_000_000_000;
+        const HOUR: u64 = 3_600_000;
+        let elapsed = edits as u64;
+        match self {
+            Self::Right => START + elapsed,
+            Self::SlightlyAhead => START + elapsed + 2,
+            Self::Ahead => START + elapsed + HOUR,
+            Self::Behind => START + elapsed - HOUR,
+            Self::Stopped => START,
+            Self::SetBack => START + elapsed - elapsed / 4 * 6,
+        }
+    }
+}
+
+/// The replicas of a run. It is saved with a failure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    pub(crate) replicas: usize,
+    /// The clocks of the first replicas. Those of the others are right.
+    pub(crate) clocks: Vec<Clock>,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        Self { replicas: REPLICAS, clocks: Vec::new() }
+    }
+}
+
+impl Setup {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn clock(&self, at: usize) -> Clock {
+        self.clocks.get(at).copied().unwrap_or(Clock::Right)
+    }
+
+    pub(crate) fn skew(&mut self, random: &mut Rng) {
+        self.clocks = (0..self.replicas).map(|_| Clock::ALL[random.usize(..Clock::ALL.len())]).collect();
+    }
+
+    /// Returns the setups to try in its place, for steps that name so many replicas.
+    pub(crate) fn simpler(&self, named: usize) -> Vec<Self> {
+        let mut simpler = Vec::new();
+        if named < self.replicas {
+            simpler.push(Self { replicas: named, clocks: self.clocks.iter().copied().take(named).collect() });
+        }
+        for at in 0..self.clocks.len() {
+            let mut other = self.clone();
+            other.clocks[at] = Clock::Right;
+            while other.clocks.pop_if(|last| *last == Clock::Right).is_some() {}
+            if other != *self {
+                simpler.push(other);
+            }
+        }
+        simpler
+    }
+}
