@@ -5,4 +5,6 @@
 mod capabilities;
 mod crdts_crate;
 mod deep_bugs;
+mod mutants;
 mod programs;
+mod shapes;

@@ -151,9 +151,17 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
         laws(&folder, flags, &["python3", "my_set.py"])
     };
     std::fs::copy(format!("{ROOT}/adapters/laws.py"), folder.path().join("laws.py")).unwrap();
-    assert_says(run(&program, "check --spec add-wins-set --save failure.json --html failure.html"), 1, &[&drawn]);
+    assert_says(
+        run(&program, "check --spec add-wins-set --replicas 8 --wide-values --save failure.json --html failure.html"),
+        1,
+        &[&drawn],
+    );
     assert_says(run(&fixed, "replay failure.json"), 0, &["passed"]);
-    assert_says(run(&fixed, "check --spec add-wins-set"), 0, &["passed: add-wins-set, 1000 schedules"]);
+    assert_says(
+        run(&fixed, "check --spec add-wins-set --replicas 8 --wide-values"),
+        0,
+        &["passed: add-wins-set, 1000 schedules"],
+    );
     assert_says(run(&fixed, "check --spec remove-wins-set"), 1, &["should read"]);
     // Tags keep their types on the way, and a saved failure keeps its bound.
     let tuples = fixed.replace(r#"f"{self.replica}:{self.count}""#, "self.replica, self.count");
@@ -166,6 +174,45 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
         &["metadata grows"],
     );
     assert_says(run(&sized, "replay size.json"), 1, &["metadata grows"]);
+}
+
+/// Checks a register that orders its writes by the wall clock, and then with a hybrid clock in place of `NOW`.
+fn assert_only_hybrid_clock_passes(interpreter: &[&str], program: &str, [wall, hybrid]: [&str; 2]) {
+    let run = |time| {
+        let program = program.replace("NOW", time);
+        laws(format!("{ROOT}/adapters"), "check --spec lww-register --runs 50", &[interpreter, &[&program]].concat())
+    };
+    assert_says(run(wall), 1, &[" ms"]);
+    assert_says(run(hybrid), 0, &["skewed clocks"]);
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn python_adapter_sets_the_wall_clock() {
+    let program = "from laws import serve
+class Register:
+    def __init__(self, replica): self.replica, self.last = replica, (0, 0, None)
+    def set_wall_clock(self, time): self.wall = time
+    def edit(self, command): self.last = (NOW, self.replica, command['write']); return self.last
+    def apply(self, write): self.last = max(self.last, write)
+    def read(self): return self.last[2]
+serve(Register)";
+    assert_only_hybrid_clock_passes(&["python3", "-Bc"], program, ["self.wall", "max(self.wall, self.last[0] + 1)"]);
+}
+
+#[test]
+#[ignore = "needs node"]
+fn javascript_adapter_sets_the_wall_clock() {
+    let program = "import { serve } from './laws.mjs';
+        serve(class {
+            constructor(id) { this.id = id; this.last = [0, 0, null]; }
+            set_wall_clock(time) { this.wall = time; }
+            edit({ write }) { return (this.last = [NOW, this.id, write]); }
+            apply(write) { if ((write[0] - this.last[0] || write[1] - this.last[1]) > 0) this.last = write; }
+            read() { return this.last[2]; }
+        });";
+    let times = ["this.wall", "Math.max(this.wall, this.last[0] + 1)"];
+    assert_only_hybrid_clock_passes(&["node", "--input-type=module", "-e"], program, times);
 }
 
 #[test]
