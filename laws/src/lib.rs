@@ -13,6 +13,7 @@ mod search;
 mod setup;
 pub mod spec;
 mod subject;
+mod trace;
 mod world;
 
 pub use check::{Check, Command, Replica, Value};

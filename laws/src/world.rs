@@ -9,6 +9,7 @@ use crate::search::Bound;
 use crate::setup::Setup;
 use crate::spec::{Spec, shown};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
+use crate::trace::{self, Taken};
 
 /// The specification costs more with each edit. So a replica with more edits than this is held to it only now and then, and
 /// at the end.
@@ -54,7 +55,8 @@ struct World<'w, S: Spec, T: Subject<S>> {
     values: HashMap<View, (S::Value, usize)>,
     /// The sets of events whose values have been held to the specification.
     specified: HashSet<View>,
-    rows: Vec<Row>,
+    initial: Vec<S::Value>,
+    rows: Vec<Taken<S>>,
 }
 
 /// Runs a schedule. Returns its number of edits, or the failure with its rows and the log of its program.
@@ -82,9 +84,10 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
         stable,
         values,
         specified,
+        initial: Vec::new(),
         rows,
     };
-    let report = |world: &mut World<'_, S, T>| (std::mem::take(&mut world.rows), world.subject.log());
+    let report = |world: &mut World<'_, S, T>| (trace::rows(&world.initial, &world.rows), world.subject.log());
     let found = match world.start() {
         Ok(()) => engine::run(&mut world, steps, report),
         Err(fault) => Some(Found { steps: Vec::new(), fault, report: report(&mut world) }),
@@ -118,6 +121,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         self.subject.reset(self.setup.replicas)?;
         for at in 0..self.setup.replicas {
             self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: None });
+            self.initial.push(self.sites[at].value.clone());
             self.check(at)?;
         }
         Ok(())
@@ -129,15 +133,10 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     }
 
     /// Adds the row of a step that is about to be taken, and sets the replica's clock for it.
-    fn begin(&mut self, at: usize, from: Option<usize>, mut text: String) -> Result<(), Fault> {
+    fn begin(&mut self, at: usize, from: Option<usize>, text: String) -> Result<(), Fault> {
         let time = self.setup.clock(at).read(self.events.len());
-        if !self.setup.clocks.is_empty() {
-            text += &format!(", at {time} ms");
-        }
-        let first = || self.sites.iter().map(|site| shown(&site.value)).collect();
-        let mut values: Vec<String> = self.rows.last().map_or_else(first, |row| row.values.clone());
-        "?".clone_into(&mut values[at]);
-        self.rows.push(Row::new(text, Some(at), from, values));
+        let shown_time = (!self.setup.clocks.is_empty()).then_some(time);
+        self.rows.push(Taken { at, from, text, command: None, is_rejected: false, time: shown_time, value: None });
         if self.subject.has_clock() { self.subject.set_clock(at, time) } else { Ok(()) }
     }
 
@@ -183,9 +182,11 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn edit(&mut self, at: usize, label: usize, command: &S::Command) -> Result<(), Fault> {
         let (before, number, past) = (self.sites[at].value.clone(), self.events.len(), self.sites[at].view);
         let Some(command) = self.spec.fit(command, &before, number) else { return Ok(()) };
-        self.begin(at, None, format!("{}: {}", name(at), spoken(&command)))?;
+        let (begun, row) = (self.begin(at, None, format!("{}: ", name(at))), self.rows.len() - 1);
+        self.rows[row].command = Some(command.clone());
+        begun?;
         let Some(update) = self.subject.edit(at, &command)? else {
-            self.rows.last_mut().into_iter().for_each(|row| row.step += ", rejected");
+            self.rows[row].is_rejected = true;
             return self.settle(at, past, "a rejected command");
         };
         if !self.is_closed(past) {
@@ -244,7 +245,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.
     fn settle(&mut self, at: usize, view: View, doing: &str) -> Result<(), Fault> {
         let value = self.subject.read(at)?;
-        self.rows.last_mut().into_iter().for_each(|row| row.values[at] = shown(&value));
+        self.rows.last_mut().into_iter().for_each(|row| row.value = Some(value.clone()));
         let before = std::mem::replace(&mut self.sites[at], Site { view, value, undone: None });
         if !self.is_closed(view) {
             return Ok(());
@@ -305,17 +306,5 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             )
         };
         if size <= limit { Ok(()) } else { Err(Fault::Violation(why())) }
-    }
-}
-
-/// Formats a command for a diagram: `{"set": ["x", 1]}` as `set "x" 1`, and any other shape as its JSON.
-fn spoken(command: &(impl serde::Serialize + std::fmt::Debug)) -> String {
-    let json = serde_json::to_value(command).unwrap_or_default();
-    match json.as_object().filter(|members| members.len() == 1).and_then(|members| members.iter().next()) {
-        Some((verb, serde_json::Value::Array(all))) => {
-            all.iter().fold(verb.escape_debug().to_string(), |text, word| format!("{text} {word}"))
-        }
-        Some((verb, argument)) => format!("{} {argument}", verb.escape_debug()),
-        None => shown(command),
     }
 }

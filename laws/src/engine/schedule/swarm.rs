@@ -30,7 +30,7 @@ impl<C: Clone> Drawing<'_, C> {
     pub(crate) fn common_start(&mut self, edits: usize) {
         if edits > 0 {
             self.edits(self.active[0], edits);
-            self.sync();
+            self.settle();
         }
     }
 
@@ -64,12 +64,12 @@ impl<C: Clone> Drawing<'_, C> {
             if self.abilities.saves && self.random.u8(..4) == 0 {
                 self.step(ring[0], Kind::Reload);
             }
-            // The last round is followed by a sync in any case.
+            // The next edits would cover what the crossing has left, so most rounds end with a merge or a sync.
             match self.random.u8(..4) {
                 0 => {}
-                1 => self.sync(),
+                1 => self.settle(),
                 _ if self.merges() => self.steps.push(Step(ring[0], Action::Merge(ring[1]))),
-                _ => self.sync(),
+                _ => self.settle(),
             }
         }
     }
@@ -122,11 +122,17 @@ impl<C: Clone> Drawing<'_, C> {
             Kind::Reload => Action::Reload,
             Kind::Undo => Action::Undo(label),
             Kind::Compact => {
-                self.sync();
+                self.settle();
                 Action::Compact
             }
         };
         self.steps.push(Step(at, action));
+    }
+
+    /// Appends a sync, whose updates later syncs need not deliver again.
+    fn settle(&mut self) {
+        self.sync();
+        self.synced = self.steps.len();
     }
 
     fn edits(&mut self, at: usize, count: usize) {
