@@ -75,11 +75,11 @@ fn types_without_their_bugs_pass_with_and_without_options() {
 #[test]
 #[ignore = "long: many steps"]
 fn default_check_finds_mutants_at_the_documented_rate() {
-    assert!(found(Options::Default) >= 1);
+    assert!(found(Options::Default) >= 106);
 }
 
 #[test]
 #[ignore = "long: many steps"]
 fn check_with_all_options_finds_mutants_at_the_documented_rate() {
-    assert!(found(Options::All) >= 2);
+    assert!(found(Options::All) >= 159);
 }
