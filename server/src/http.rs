@@ -145,8 +145,10 @@ pub(crate) fn start(
     };
     let listeners = runtime.block_on(async { listeners.into_iter().map(to_async).collect::<Result<Vec<_>, _>>() });
     let listeners = listeners.map_err(Error::Thread)?;
-    let node = Arc::clone(node);
+    let (threads, node) = (&node.threads, Arc::clone(node));
     let body = move || {
+        // The tasks that are left at the end are dropped within the runtime.
+        let _runtime = runtime.enter();
         LocalSet::new().block_on(&runtime, async move {
             let commands = Commands::start(&node);
             let limit = ConcurrencyLimit::default();
@@ -172,11 +174,11 @@ pub(crate) fn start(
                 () = node.drain.reached(Stage::Closing) => limit.close_if_not_started(),
             }
             drop(guard);
-            // The listeners are closed. Connections close after their responses, and this thread ends with the process.
-            std::future::pending::<()>().await;
+            // The listeners are closed. Connections close after their responses.
+            node.threads.stopped().await;
         });
     };
-    std::thread::Builder::new().name("http".to_owned()).spawn(body).map_err(Error::Thread)?;
+    threads.spawn(std::thread::Builder::new().name("http".to_owned()), body)?;
     Ok(ready)
 }
 

@@ -22,6 +22,7 @@ pub(crate) mod shards;
 pub(crate) mod slot_moves;
 pub(crate) mod snapshots;
 pub(crate) mod tasks;
+pub(crate) mod threads;
 pub(crate) mod worker_clock;
 pub(crate) mod zones;
 
@@ -105,6 +106,7 @@ pub struct Node {
     pub drain: Drain,
     pub(crate) workers: Vec<WorkerHandle>,
     pub(crate) tasks: tasks::Tasks,
+    pub(crate) threads: threads::Threads,
 
     // The cluster
     pub(crate) membership: Membership,
@@ -303,7 +305,7 @@ impl Node {
     /// Sends a worker a message.
     pub fn send_to_worker(&self, worker: usize, message: ToWorker) {
         if let Some(worker) = self.workers.get(worker) {
-            // A worker exits only with the process.
+            // A worker ends only after the shutdown.
             let _ = worker.inbox.send(message);
         }
     }

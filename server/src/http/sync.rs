@@ -40,10 +40,13 @@ const LOCAL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Starts a thread that serves devices in this process, which may do anything, and returns the function that connects one.
 /// The thread ends when that is dropped.
-pub(crate) fn serve_local_devices(node: Arc<Node>) -> Result<impl Fn() -> DuplexStream + Send + Sync, Error> {
+pub(crate) fn serve_local_devices(node: &Arc<Node>) -> Result<impl Fn() -> DuplexStream + Send + Sync + use<>, Error> {
     let (sender, mut streams) = unbounded_channel::<DuplexStream>();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
+    let (threads, node) = (&node.threads, Arc::clone(node));
     let serve = move || {
+        // The tasks that are left at the end are dropped within the runtime.
+        let _runtime = runtime.enter();
         LocalSet::new().block_on(&runtime, async {
             while let Some(stream) = streams.recv().await {
                 if let Ok(admitted) = node.admit_device(None) {
@@ -57,7 +60,7 @@ pub(crate) fn serve_local_devices(node: Arc<Node>) -> Result<impl Fn() -> Duplex
             }
         });
     };
-    std::thread::Builder::new().name("local-devices".to_owned()).spawn(serve).map_err(Error::Thread)?;
+    threads.spawn(std::thread::Builder::new().name("local-devices".to_owned()), serve)?;
     Ok(move || {
         let (ours, theirs) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
         // If the thread has ended, the device finds its stream closed.

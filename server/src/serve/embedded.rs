@@ -114,15 +114,33 @@ impl Builder {
     /// # Errors
     /// An [`Error`] that says why the node cannot start.
     pub fn start(self) -> Result<Embedded, Error> {
-        let running = Node::start(self.0?)?;
-        wait_for_members(&running.node, START_WAIT);
-        let options = &running.node.options;
+        let Running { node, client_address } = Node::start(self.0?)?;
+        let node = Owned(Some(node));
+        wait_for_members(node.get(), START_WAIT);
+        let options = &node.get().options;
         let failed = |why: io::Error| Error::Directory(options.data.join(COPIES), why);
         let temporary = options.is_in_memory().then(tempfile::tempdir).transpose().map_err(failed)?;
         let directory = temporary.as_ref().map_or_else(|| options.data.join(COPIES), |it| it.path().to_owned());
-        let connect = http::serve_local_devices(Arc::clone(&running.node))?;
+        let connect = http::serve_local_devices(node.get())?;
         let client = Client::open(directory, Options::in_process(connect)).map_err(failed)?;
-        Ok(Embedded { client, running, _temporary: temporary })
+        Ok(Embedded { client, node, client_address, _temporary: temporary })
+    }
+}
+
+/// A node that ends when this is dropped.
+struct Owned(Option<Arc<Node>>);
+
+impl Owned {
+    fn get(&self) -> &Arc<Node> {
+        self.0.as_ref().expect("only `drop` takes the node")
+    }
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        let Some(node) = self.0.take() else { return };
+        // This thread may belong to an async runtime. A panic of the other has been printed.
+        let _ = std::thread::spawn(move || node.end()).join();
     }
 }
 
@@ -132,10 +150,13 @@ impl Builder {
 /// An edit is stored and visible at once, with or without a quorum, and [`wait_synced`](client::Document::wait_synced) waits
 /// until a quorum has it. The application's code runs only on the threads that call it, never inside replication.
 ///
-/// The node's threads run until the process ends, even after this is dropped.
+/// Dropping it shuts the node down as `SHUTDOWN` does, and waits for its threads. A node can then start again with the same
+/// directory and ports, once the documents and any clones of [`Self::node`] are dropped too.
 pub struct Embedded {
+    /// The first field, so that it disconnects before the node stops.
     client: Client,
-    running: Running,
+    node: Owned,
+    client_address: SocketAddr,
     _temporary: Option<TempDir>,
 }
 
@@ -157,13 +178,13 @@ impl Embedded {
     /// Returns the node, for [`Node::run`].
     #[must_use]
     pub fn node(&self) -> &Arc<Node> {
-        &self.running.node
+        self.node.get()
     }
 
     /// Returns the address at which it accepts Redis clients.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.running.client_address
+        self.client_address
     }
 
     /// Returns the address that other nodes [join](Builder::join).

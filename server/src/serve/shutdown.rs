@@ -1,11 +1,13 @@
 //! Graceful shutdown: waits for a signal, drains the connections, notifies the other nodes and syncs the disk.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use replica::{ClusterAction, Gossip, LAST_WORDS_MS};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use crate::node::Node;
@@ -28,18 +30,46 @@ impl Node {
                 () = run(self) => {}
                 () = signals.next() => {}
             }
-            let hand_over = |worker| {
-                let (done, handed_over) = oneshot::channel();
-                self.send_to_worker(worker, ToWorker::HandOver(done));
-                handed_over
-            };
-            // A worker exits only with the process.
-            futures_util::future::join_all((0..self.workers()).map(hand_over)).await;
+            self.store_all().await;
         });
+    }
+
+    /// Waits until the workers have stopped writing, and all that they have written is on disk.
+    async fn store_all(self: &Arc<Self>) {
+        let hand_over = |worker| {
+            let (done, handed_over) = oneshot::channel();
+            self.send_to_worker(worker, ToWorker::HandOver(done));
+            handed_over
+        };
+        futures_util::future::join_all((0..self.workers()).map(hand_over)).await;
         self.sync.uploads.save();
         // This write queues behind all pending ones, and is synced.
         self.save_members();
         self.disk.close();
+    }
+
+    /// Shuts the node down unless [`Self::wait_for_end`] has, and ends its threads. If this is its last handle, the data
+    /// directory is free when it returns. It must not run within a runtime.
+    pub(super) fn end(self: Arc<Self>) {
+        if *self.drain.stage.borrow() == Stage::Serving {
+            match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(async {
+                    run(&self).await;
+                    self.store_all().await;
+                }),
+                Err(why) => tracing::error!("the node stops without a last sync of the disk: {why}"),
+            }
+        }
+        self.threads.stop();
+        self.storage.scrubs.start();
+        self.threads.join();
+        if let Some(node) = Arc::into_inner(self) {
+            // The directory stays locked until the engine is closed.
+            let (writer, lock) = (node.disk.take_thread(), node.storage._lock.as_ref().map(File::try_clone));
+            drop(node);
+            drop(writer.map(JoinHandle::join));
+            drop(lock);
+        }
     }
 }
 

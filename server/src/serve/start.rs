@@ -148,6 +148,7 @@ impl Node {
             stop: Default::default(),
             drain: Default::default(),
             tasks: Default::default(),
+            threads: Default::default(),
             clock: Default::default(),
             membership,
             peers,
@@ -273,6 +274,7 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
     let workers = receivers.len();
     let shards = Shards::new(workers);
     for (index, inbox) in receivers.into_iter().enumerate() {
+        let threads = &node.threads;
         let node = Arc::clone(node);
         let shards = shards.clone();
         let started = started.clone();
@@ -284,6 +286,9 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
                 Ok(runtime) => runtime,
                 Err(why) => return drop(started.send(Err(Error::Thread(why)))),
             };
+            // The tasks that are left at the end are dropped within the runtime.
+            let _runtime = runtime.enter();
+            let stopped = node.threads.stopped();
             LocalSet::new().block_on(&runtime, async {
                 if let Some(network) = network
                     && let Err(error) = start_network(&node, network).await
@@ -294,12 +299,15 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
                 let running = event_loop::run(index, (node, shards), inbox, connection::accept_any, move || {
                     drop(ready.send(Ok(())))
                 });
-                if let Err(error) = running.await {
-                    drop(started.send(Err(error)));
+                // As a task of its own, the stop is not polled in each turn of the worker.
+                tokio::select! {
+                    biased;
+                    Err(error) = running => drop(started.send(Err(error))),
+                    _ = tokio::task::spawn_local(stopped) => {}
                 }
             });
         };
-        thread.spawn(body).map_err(Error::Thread)?;
+        threads.spawn(thread, body)?;
     }
     for _ in 0..workers {
         starts.recv().unwrap_or(Ok(()))?;

@@ -52,7 +52,14 @@ impl Task {
     fn spawn_thread<F: Future<Output = ()>>(self, body: impl FnOnce(Self) -> F + Send + 'static) -> Result<(), Error> {
         let runtime = Builder::new_current_thread().enable_time().build().map_err(Error::Thread)?;
         let thread = std::thread::Builder::new().name(self.name.to_owned());
-        thread.spawn(move || runtime.block_on(body(self))).map(drop).map_err(Error::Thread)
+        let (node, stopped) = (Arc::clone(&self.node), self.node.threads.stopped());
+        let run = async move |task| {
+            tokio::select! {
+                () = body(task) => {}
+                () = stopped => {}
+            }
+        };
+        node.threads.spawn(thread, move || runtime.block_on(run(self)))
     }
 }
 

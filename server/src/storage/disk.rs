@@ -13,9 +13,10 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
 
 use clap::ValueEnum;
 use replica::BatchSeq;
@@ -92,6 +93,8 @@ enum Job {
 pub struct Disk {
     records: Arc<dyn Engine>,
     jobs: Sender<Job>,
+    /// The thread that takes the jobs. It ends once all handles are dropped.
+    thread: Arc<Mutex<Option<JoinHandle<()>>>>,
     /// How often the workers were asked for checkpoints; `None` if batches are written through.
     checkpoint_requests: Option<Arc<AtomicU64>>,
     /// The records with their write-ahead log, if they have one.
@@ -133,8 +136,8 @@ impl Disk {
         let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
         let syncs = Arc::clone(&writer.syncs);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
-        spawned.map_err(Error::Thread)?;
-        Ok(Self { records, jobs, checkpoint_requests, log, syncs })
+        let thread = Arc::new(Mutex::new(Some(spawned.map_err(Error::Thread)?)));
+        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs })
     }
 
     /// Writes one record of the node's own, without waiting.
@@ -162,6 +165,11 @@ impl Disk {
     /// Empties the log, as far as the workers have checkpointed it.
     pub(crate) fn close(&self) {
         self.log.iter().for_each(|log| log.close().unwrap_or_else(|why| exit_on_failure(&why)));
+    }
+
+    /// Returns the writing thread. The records are closed once it has ended.
+    pub(crate) fn take_thread(&self) -> Option<JoinHandle<()>> {
+        self.thread.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Returns whether damage was found, which the next start repairs.
@@ -195,7 +203,7 @@ impl Disk {
     }
 
     fn send(&self, job: Job) {
-        // The writer exits only with the process.
+        // The writer lives as long as any handle.
         let _ = self.jobs.send(job);
     }
 }

@@ -45,9 +45,16 @@ pub(super) async fn scrub_files(task: Task) {
     loop {
         // Opening the engine has just verified the files.
         node.storage.scrubs.wait_until_due(Duration::from_millis(Settings::default().scrub_every_ms));
+        if node.threads.is_stopped() {
+            return;
+        }
         task.start_round();
-        let scrubbed =
-            node.disk.scrub(&mut |bytes| std::thread::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_s)));
+        // A scrub cannot be interrupted, so it hurries when the node stops.
+        let scrubbed = node.disk.scrub(&mut |bytes| {
+            if !node.threads.is_stopped() {
+                std::thread::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_s));
+            }
+        });
         match &scrubbed {
             // The engine logs damage, and remembers it.
             Ok(()) | Err(EngineError::Damaged(_)) => {}
@@ -55,6 +62,9 @@ pub(super) async fn scrub_files(task: Task) {
         }
         *node.storage.scrubs.is_scrubbing_files() = false;
         task.finish_round(scrubbed.err().map(|why| why.to_string()));
+        if node.threads.is_stopped() {
+            return;
+        }
     }
 }
 

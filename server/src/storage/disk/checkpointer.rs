@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::storage::disk::{Checkpoint, exit_on_failure};
@@ -33,6 +34,15 @@ pub(super) struct Checkpointer {
     requests: Arc<AtomicU64>,
     requested_at: Instant,
     written_at: Instant,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// The thread holds the records, so they are closed only when it has ended.
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        self.queue = channel().0;
+        drop(self.thread.take().map(JoinHandle::join));
+    }
 }
 
 impl Checkpointer {
@@ -41,7 +51,7 @@ impl Checkpointer {
         let (queue, checkpoints) = channel::<(Checkpoint, Option<Pin>)>();
         let queued = Arc::<AtomicUsize>::default();
         let (engine, left) = (Arc::clone(&records), Arc::clone(&queued));
-        std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+        let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
             for (Checkpoint { changes, on_stored }, pin) in checkpoints {
                 let started_at = Instant::now();
                 let sorted = Sorted::of_checkpoint(changes.changes());
@@ -54,8 +64,17 @@ impl Checkpointer {
         })?;
         let (pins, covered_pins) = Default::default();
         let now = Instant::now();
-        let mut this =
-            Self { records, pins, covered_pins, queue, queued, requests, requested_at: now, written_at: now };
+        let mut this = Self {
+            records,
+            pins,
+            covered_pins,
+            queue,
+            queued,
+            requests,
+            requested_at: now,
+            written_at: now,
+            thread: Some(thread),
+        };
         if this.records.log_bytes() > IDLE_LOG_BYTES {
             // The replayed changes are in memory until then.
             this.request();

@@ -29,6 +29,7 @@ fn start(records: &Arc<Logged>, worker: usize, incarnation: Incarnation) -> (Cor
     let disk = Disk {
         records: Arc::clone(records) as Arc<dyn Engine>,
         jobs: channel().0,
+        thread: Arc::default(),
         checkpoint_requests: Some(Arc::default()),
         log: None,
         syncs: Arc::default(),
