@@ -1,6 +1,6 @@
 //! [`Collection`], the handle to the documents with a key prefix.
 
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
@@ -12,6 +12,8 @@ use serde_json::Value;
 
 use crate::document::{self, Replica};
 use crate::listing::{CollectionEvent, Listing, State};
+use crate::subscribers::Events;
+use crate::transport::unblocked;
 use crate::{Shared, lock};
 
 /// The reason that a collection could not read or change a document.
@@ -132,9 +134,52 @@ impl Collection {
     /// Returns a channel of all later events. Drop it to unsubscribe.
     #[must_use]
     pub fn subscribe(&self) -> Receiver<CollectionEvent> {
-        let (sender, receiver) = channel();
-        lock(&self.listing.state).subscribers.push(sender);
-        receiver
+        lock(&self.listing.state).subscribers.add_channel()
+    }
+
+    /// Like [`Self::wait_synced`], for async code. It has no timeout of its own.
+    pub async fn synced(&self) {
+        let mut events = self.events();
+        while self.status() != Status::Synced {
+            // The events end only with the collection.
+            events.recv().await;
+        }
+    }
+
+    /// Returns a stream of all later events.
+    #[must_use]
+    pub fn events(&self) -> Events<CollectionEvent> {
+        lock(&self.listing.state).subscribers.add_stream()
+    }
+
+    /// Like [`Self::get`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::get`].
+    pub async fn get_async(&self, key: &str) -> Result<Option<Value>, CollectionError> {
+        let (collection, key) = (self.clone(), key.to_owned());
+        unblocked(move || collection.get(&key)).await
+    }
+
+    /// Like [`Self::create`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::create`].
+    pub async fn create_async(
+        &self,
+        change: impl Fn(&mut Edit<'_, Json>) -> Result<(), EditError> + Send + 'static,
+    ) -> Result<String, CollectionError> {
+        let collection = self.clone();
+        unblocked(move || collection.create(change)).await
+    }
+
+    /// Like [`Self::delete`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::delete`].
+    pub async fn delete_async(&self, key: &str) -> Result<(), CollectionError> {
+        let (collection, key) = (self.clone(), key.to_owned());
+        unblocked(move || collection.delete(&key)).await
     }
 
     /// Stops following the collection. Its documents stay on disk.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,14 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_tungstenite::tungstenite::http::Uri;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
-use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, connect_async_tls_with_config};
+use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, client_async_tls_with_config};
 
 use crate::document::{Replica, State};
 use crate::listing::Listing;
+use crate::transport::{ByteStream, run_on};
 use crate::{Options, Shared, lock, token};
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -31,7 +34,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The message that ends a subscription.
 const CLOSE: &[u8] = &[1];
 
-type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
+type Socket = WebSocketStream<MaybeTlsStream<Box<dyn ByteStream>>>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Returns the pause after so many failures. It is random, so that the devices of a lost node do not return at once.
@@ -99,6 +102,19 @@ async fn renew(current: Option<&str>, delay: Duration, refused: &Notify, options
     }
 }
 
+async fn open_stream(node: &str, options: &Options) -> io::Result<Box<dyn ByteStream>> {
+    if let Some(transport) = options.transport.clone() {
+        let node = node.to_owned();
+        return run_on(options.runtime.as_ref(), async move { transport.connect(&node).await }).await?;
+    }
+    let url: Uri = node.parse().map_err(io::Error::other)?;
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("wss") { 443 } else { 80 });
+    let stream = TcpStream::connect((host, port)).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
 async fn connect(node: &str, token: Option<&str>, options: &Options) -> Result<Socket, Failure> {
     let mut request = ClientRequestBuilder::new(node.parse()?).with_sub_protocol(SUBPROTOCOL);
     if let Some(token) = token {
@@ -106,7 +122,9 @@ async fn connect(node: &str, token: Option<&str>, options: &Options) -> Result<S
     }
     let (config, tls) =
         (WebSocketConfig::default().read_buffer_size(16 * 1024), options.tls.clone().map(Connector::Rustls));
-    match timeout(CONNECT_TIME, connect_async_tls_with_config(request, Some(config), true, tls)).await {
+    let handshake =
+        async { client_async_tls_with_config(request, open_stream(node, options).await?, Some(config), tls).await };
+    match timeout(CONNECT_TIME, handshake).await {
         Ok(Ok((socket, _))) => Ok(socket),
         Ok(Err(Error::Http(response))) => Err(format!(
             "{} {}",

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
-use crdt::OpenError;
 use crdt::hub::{Content, ProblemKind, Status};
+use crdt::{Directory, OpenError};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use crate::document::{Document, Replica, State};
+use crate::files::Files;
 use crate::listing::Listing;
 use crate::{hex, lock};
 
@@ -100,6 +101,8 @@ pub(crate) struct Copies {
     transfers: HashMap<String, Transfer>,
     /// Every copy in memory, with a token that lives until the copy has released its directory.
     loaded: HashMap<String, (Weak<Replica>, Weak<()>)>,
+    /// The copies that are in storages of the app.
+    elsewhere: HashMap<String, Files>,
 }
 
 /// Returns the name of the directory for a key or prefix.
@@ -109,14 +112,17 @@ fn name_of(key: &str) -> String {
 
 impl Copies {
     pub(crate) fn new(directory: PathBuf, wake: Arc<Wake>) -> Self {
-        Self { directory, wake, open: HashMap::new(), transfers: HashMap::new(), loaded: HashMap::new() }
+        let (open, transfers, loaded, elsewhere) = Default::default();
+        Self { directory, wake, open, transfers, loaded, elsewhere }
     }
 
     pub(crate) fn keys(&self) -> io::Result<Vec<String>> {
         let entries = fs::read_dir(&self.directory)?.collect::<io::Result<Vec<_>>>()?;
         let mut keys: Vec<String> =
             entries.iter().filter_map(|it| fs::read_to_string(it.path().join(KEY_FILE)).ok()).collect();
+        keys.extend(self.elsewhere.keys().cloned());
         keys.sort_unstable();
+        keys.dedup();
         Ok(keys)
     }
 
@@ -131,8 +137,13 @@ impl Copies {
             }
         }
         let (directory, token) = (self.directory.join(name_of(key)), Arc::new(()));
-        let replica = Arc::new(Replica::open(key, &directory, Arc::clone(&self.wake), Arc::clone(&token))?);
-        if fs::read(directory.join(KEY_FILE)).ok().is_none_or(|stored| stored != key.as_bytes()) {
+        let files = match self.elsewhere.get(key) {
+            Some(files) => files.clone(),
+            None => Files::new(Directory::open(&directory)?),
+        };
+        let replica = Arc::new(Replica::open(key, files, Arc::clone(&self.wake), Arc::clone(&token))?);
+        let has_key = || fs::read(directory.join(KEY_FILE)).is_ok_and(|stored| stored == key.as_bytes());
+        if !self.elsewhere.contains_key(key) && !has_key() {
             fs::write(directory.join(KEY_FILE), key)?;
         }
         self.loaded.insert(key.to_owned(), (Arc::downgrade(&replica), Arc::downgrade(&token)));
@@ -145,6 +156,26 @@ impl Copies {
         let document = replica.handle()?;
         lock(copies).follow(key, replica);
         Ok(document)
+    }
+
+    /// Like [`Self::open`], with the copy in a storage of the app.
+    pub(crate) fn open_in<C>(copies: &Mutex<Self>, key: &str, files: Files) -> Result<Document<C>, OpenError>
+    where
+        C: Content + Send + 'static,
+    {
+        let mut this = lock(copies);
+        let is_loaded = this.loaded.get(key).is_some_and(|(_, token)| token.strong_count() > 0);
+        if is_loaded || this.elsewhere.contains_key(key) {
+            return Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                format!("the client has a copy of {key:?} already"),
+            )
+            .into());
+        }
+        files.adopt::<C>()?;
+        this.elsewhere.insert(key.to_owned(), files);
+        drop(this);
+        Self::open(copies, key).inspect_err(|_| drop(lock(copies).elsewhere.remove(key)))
     }
 
     fn follow(&mut self, key: &str, replica: Arc<Replica>) {

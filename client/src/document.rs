@@ -4,20 +4,22 @@ use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
-use std::path::Path;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use crdt::hub::any_device::{AnyDevice, AnyStorage};
 use crdt::hub::{Content, Device, DeviceError, Peer, Status, Typed, Untyped};
 use crdt::prelude::EditError;
-use crdt::{ChangeEvent, Directory, Edit, Json, OpenError, Storage as _};
+use crdt::{ChangeEvent, Edit, Json, OpenError, Storage as _};
 use serde_json::Value;
+use tokio::sync::watch;
 
 use crate::copies::Wake;
 use crate::files::Files;
 use crate::lock;
+use crate::subscribers::{Events, Subscribers};
+use crate::transport::unblocked;
 
 /// Something that has happened to a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub(crate) struct State {
     /// The name of its subscription on the current connection.
     pub(crate) handle: Option<u16>,
     changes: Receiver<ChangeEvent>,
-    subscribers: Vec<Sender<Event>>,
+    subscribers: Subscribers<Event>,
     status: Status,
     peers: BTreeMap<u64, Peer>,
 }
@@ -65,8 +67,8 @@ pub(crate) struct Replica {
     opened_as: Mutex<(TypeId, Arc<()>)>,
     state: Mutex<State>,
     status_changed: Condvar,
-    /// The number of unsent edits and the status. They have their own lock, because an edit's closure may call the client.
-    progress: Mutex<(u64, Status)>,
+    /// The number of unsent edits and the status. They are apart, because an edit's closure may call the client.
+    progress: watch::Sender<(u64, Status)>,
     wake: Arc<Wake>,
     /// The last field, so that it is dropped after the storage.
     _token: Arc<()>,
@@ -81,15 +83,21 @@ impl Drop for Replica {
 
 impl Replica {
     /// Opens a copy as JSON, or without its type if it is typed.
-    pub(crate) fn open(key: &str, directory: &Path, wake: Arc<Wake>, token: Arc<()>) -> Result<Self, OpenError> {
-        let files = Files::new(Directory::open(directory)?);
+    pub(crate) fn open(key: &str, files: Files, wake: Arc<Wake>, token: Arc<()>) -> Result<Self, OpenError> {
         let (mut device, opened_as) = match files.open::<Json>(false) {
             Err(OpenError::OtherType { .. }) => (files.open::<Untyped>(false)?, TypeId::of::<Untyped>()),
             json => (json?, TypeId::of::<Json>()),
         };
         let (changes, status) = (device.subscribe(), device.status());
-        let progress = Mutex::new((device.unsent(), status.clone()));
-        let state = State { device, handle: None, changes, subscribers: Vec::new(), status, peers: BTreeMap::new() };
+        let progress = watch::Sender::new((device.unsent(), status.clone()));
+        let state = State {
+            device,
+            handle: None,
+            changes,
+            subscribers: Subscribers::default(),
+            status,
+            peers: BTreeMap::new(),
+        };
         Ok(Self {
             key: key.to_owned(),
             files,
@@ -151,14 +159,14 @@ impl Replica {
     }
 
     pub(crate) fn progress(&self) -> (u64, Status) {
-        lock(&self.progress).clone()
+        self.progress.borrow().clone()
     }
 
     /// Runs `work`, and sends the events that it causes.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let state = &mut *lock(&self.state);
         let result = work(state);
-        *lock(&self.progress) = (state.device.unsent(), state.device.status());
+        self.progress.send_replace((state.device.unsent(), state.device.status()));
         let mut events: Vec<Event> = state.changes.try_iter().map(Event::Changed).collect();
         if state.status != state.device.status() {
             state.status = state.device.status();
@@ -178,13 +186,15 @@ impl Replica {
                 }
             }
         }
-        state.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
+        events.iter().for_each(|event| state.subscribers.send(event));
         result
     }
 }
 
-/// A document on this device, with JSON or a [type of the app](TypedDocument). Clones refer to the same one. A closure that
-/// is given to it must not call it.
+/// A document on this device, with JSON or a [type of the app](TypedDocument). Clones refer to the same one. The closure
+/// of an edit must not call it.
+///
+/// Methods that write wait for the disk. Async code has [`Self::edit_async`], [`Self::synced`] and [`Self::events`].
 pub struct Document<C = Json> {
     replica: Arc<Replica>,
     token: Arc<()>,
@@ -211,15 +221,26 @@ impl<C: Content + 'static> Document<C> {
         self.replica.change(|state| work(state.device_of()))
     }
 
+    /// Runs `look` on a mirror of the contents, so that it holds no lock.
+    fn look<T>(&self, look: impl FnOnce(&C) -> T) -> T {
+        let mirror = lock(&self.replica.state).device_of::<C>().lend_mirror();
+        let result = look(&mirror);
+        lock(&self.replica.state).device_of::<C>().return_mirror(mirror);
+        result
+    }
+
     /// Returns a copy of the whole value, as `JSON.GET` shows it.
     #[must_use]
     pub fn value(&self) -> Value {
-        lock(&self.replica.state).device.to_json()
+        self.look(C::to_json)
     }
 
-    /// Reads a part of the document, or its [conflicts](Json::conflicts), without a copy.
+    /// Reads the document as it is now, or its [conflicts](Json::conflicts). That holds up no edit, sync or other read.
+    ///
+    /// The first read makes a second copy of the document in memory, which later ones bring up to date. A read that runs at the
+    /// same time as another makes one of its own.
     pub fn read<T>(&self, look: impl FnOnce(&C::Value) -> T) -> T {
-        look(lock(&self.replica.state).device_of::<C>())
+        self.look(|contents| look(contents.value()))
     }
 
     /// Edits the document atomically, and returns once the edit is on this device's disk.
@@ -231,6 +252,42 @@ impl<C: Content + 'static> Document<C> {
         change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, EditError>,
     ) -> Result<T, DeviceError> {
         self.change(|device| device.edit(change))
+    }
+
+    /// Like [`Self::edit`], for a change that may fail with an error of the application.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn try_edit<T, E: From<EditError> + From<DeviceError>>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.change(|device| device.try_edit(change))
+    }
+
+    /// Like [`Self::edit`], for async code on tokio. Once it was polled, the edit is made even if the future is dropped.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub async fn edit_async<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, EditError> + Send + 'static,
+    ) -> Result<T, DeviceError> {
+        let document = self.clone();
+        unblocked(move || document.edit(change)).await
+    }
+
+    /// Runs a migration, which has one effect however many devices run it. See [`Durable::migrate`](crdt::Durable::migrate).
+    /// Call it at each start, and on a new device again after the first sync.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn migrate(
+        &self,
+        name: &str,
+        change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), EditError>,
+    ) -> Result<bool, DeviceError> {
+        self.change(|device| device.migrate(name, |old, place| Ok(change(old, place)?)))
     }
 
     /// Like [`Self::edit`]. Consecutive edits of one group, at most a second apart, are undone together.
@@ -245,8 +302,8 @@ impl<C: Content + 'static> Document<C> {
         self.change(|device| device.in_group(group).edit(change))
     }
 
-    /// Gives a document that is still empty on this device its initial values, and returns whether it was. They lose against
-    /// every edit, and count once however many devices supply them. `change` may run twice.
+    /// Supplies the app's default values, and returns whether the document is still empty on this device. See
+    /// [`Durable::initialize`](crdt::Durable::initialize).
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -322,7 +379,7 @@ impl<C: Content + 'static> Document<C> {
     /// Returns the sync state.
     #[must_use]
     pub fn status(&self) -> Status {
-        lock(&self.replica.state).status.clone()
+        self.replica.progress().1
     }
 
     /// Waits until the status is [`Status::Synced`].
@@ -341,8 +398,22 @@ impl<C: Content + 'static> Document<C> {
     /// Returns a channel of all later events. Drop it to unsubscribe.
     #[must_use]
     pub fn subscribe(&self) -> Receiver<Event> {
-        let (sender, receiver) = channel();
-        lock(&self.replica.state).subscribers.push(sender);
-        receiver
+        lock(&self.replica.state).subscribers.add_channel()
+    }
+
+    /// Like [`Self::wait_synced`], for async code. It has no timeout of its own.
+    ///
+    /// # Errors
+    /// [`Status::Deleted`].
+    pub async fn synced(&self) -> Result<(), Status> {
+        let mut progress = self.replica.progress.subscribe();
+        let ended = progress.wait_for(|(_, status)| matches!(status, Status::Synced | Status::Deleted)).await;
+        if ended.is_ok_and(|it| it.1 == Status::Synced) { Ok(()) } else { Err(Status::Deleted) }
+    }
+
+    /// Returns a stream of all later events.
+    #[must_use]
+    pub fn events(&self) -> Events<Event> {
+        lock(&self.replica.state).subscribers.add_stream()
     }
 }

@@ -8,7 +8,9 @@ mod document;
 mod files;
 mod listing;
 mod options;
+mod subscribers;
 mod token;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,19 +18,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::{fmt, fs, io};
 
+pub use async_trait::async_trait;
 pub use collection::{Collection, CollectionError};
 pub use crdt;
+use crdt::Storage;
 pub use crdt::hub::{DeviceError, Peer, Problem, ProblemKind, Status};
 pub use crdt::{ChangeEvent, ChangeKind, Json, OpenError, PathSegment, Unit};
 pub use document::{Document, Event, TypedDocument};
 pub use listing::CollectionEvent;
 pub use options::Options;
 pub use serde_json::{Value, json};
+pub use subscribers::Events;
 use tokio::sync::watch;
+pub use transport::{ByteStream, TokenSource, Transport};
 
 use crate::copies::{Copies, Wake};
+use crate::files::Files;
+use crate::transport::unblocked;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -67,6 +75,34 @@ impl TypedDocuments {
     {
         Copies::open(&self.shared.copies, key)
     }
+
+    /// Like [`Self::open`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    pub async fn open_async<S>(&self, key: &str) -> Result<TypedDocument<S>, OpenError>
+    where
+        S: crdt::StoreBytes<Actor = crdt::ActorId> + Send + 'static,
+    {
+        let (shared, key) = (Arc::clone(&self.shared), key.to_owned());
+        unblocked(move || Copies::open(&shared.copies, &key)).await
+    }
+
+    /// Like [`Self::open`], with the copy in a storage of the app. Call it at each start: a later client does not know the
+    /// storage, and so uploads nothing from it by itself.
+    ///
+    /// If the storage holds a [`Durable<S>`](crdt::Durable), that becomes the copy, and its contents are merged into the key's
+    /// document. Replicas that have synced with each other can each do so, and their edits count once. The storage no longer
+    /// opens as a `Durable` then.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`], or if this client has a copy of the key already.
+    pub fn open_in<S>(&self, key: &str, storage: impl Storage + Send + 'static) -> Result<TypedDocument<S>, OpenError>
+    where
+        S: crdt::StoreBytes<Actor = crdt::ActorId> + Send + 'static,
+    {
+        Copies::open_in(&self.shared.copies, key, Files::new(storage))
+    }
 }
 
 impl std::ops::Deref for Client {
@@ -95,18 +131,22 @@ impl Client {
     /// Opens or creates a directory, and starts to connect. It does not wait for a node. Edits that an earlier run has
     /// left are uploaded.
     ///
+    /// Called within a tokio runtime, it runs the options' [`TokenSource`] and [`Transport`] on that. Its own thread does
+    /// what waits for the disk.
+    ///
     /// # Errors
     /// If the directory cannot be created, or the options have no node or one that is no `ws://` or `wss://` URL.
-    pub fn open(directory: impl AsRef<Path>, options: Options) -> io::Result<Self> {
+    pub fn open(directory: impl AsRef<Path>, mut options: Options) -> io::Result<Self> {
         options.check()?;
+        options.runtime = tokio::runtime::Handle::try_current().ok();
         fs::create_dir_all(&directory)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (directory, wake) = (directory.as_ref().to_owned(), Arc::<Wake>::default());
         let copies = Copies::new(directory.clone(), Arc::clone(&wake));
         copies.keys()?.into_iter().for_each(|key| wake.edited(key));
         let shared = Arc::new(Shared { copies: Mutex::new(copies), wake, error: Mutex::default() });
         let (is_online, wanted) = watch::channel(options.is_online);
         let connect = connection::run(Arc::clone(&shared), options, wanted);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("dotted-client".to_owned()).spawn(move || {
             runtime.block_on(connect);
             runtime.shutdown_background();
@@ -120,6 +160,23 @@ impl Client {
     /// If the copy is damaged, typed or cannot be read, or another client has it open.
     pub fn document(&self, key: &str) -> Result<Document, OpenError> {
         Copies::open(&self.shared.copies, key)
+    }
+
+    /// Like [`Self::document`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::document`].
+    pub async fn document_async(&self, key: &str) -> Result<Document, OpenError> {
+        let (shared, key) = (Arc::clone(&self.shared), key.to_owned());
+        unblocked(move || Copies::open(&shared.copies, &key)).await
+    }
+
+    /// Like [`TypedDocuments::open_in`], for JSON and a `Durable<Json>`.
+    ///
+    /// # Errors
+    /// Those of [`TypedDocuments::open_in`].
+    pub fn document_in(&self, key: &str, storage: impl Storage + Send + 'static) -> Result<Document, OpenError> {
+        Copies::open_in(&self.shared.copies, key, Files::new(storage))
     }
 
     /// Opens the collection of the documents with a prefix, and keeps all of them on this device until
@@ -150,7 +207,7 @@ impl Client {
         Ok(unsent)
     }
 
-    /// Returns the sorted keys of the documents in the directory.
+    /// Returns the sorted keys of the documents in the directory, and of those that were opened in storages of the app.
     ///
     /// # Errors
     /// If it cannot be read.

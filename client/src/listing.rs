@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::mpsc::Sender;
 use std::sync::{Condvar, Mutex};
 
 use crdt::hub::{Problem, ProblemKind, Status};
@@ -14,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::lock;
+use crate::subscribers::Subscribers;
 
 /// The first byte of a collection's messages.
 const TAG: u8 = 11;
@@ -66,7 +66,7 @@ pub(crate) struct State {
     pub(crate) handle: Option<u16>,
     pub(crate) feed: Status,
     pub(crate) status: Status,
-    pub(crate) subscribers: Vec<Sender<CollectionEvent>>,
+    pub(crate) subscribers: Subscribers<CollectionEvent>,
 }
 
 pub(crate) struct Listing {
@@ -110,7 +110,7 @@ impl Listing {
         let status = if state.feed == Status::Synced && waits { Status::Syncing } else { state.feed.clone() };
         if status != state.status {
             state.status = status.clone();
-            state.announce(&CollectionEvent::Status(status));
+            state.subscribers.send(&CollectionEvent::Status(status));
             self.status_changed.notify_all();
         }
         result
@@ -124,10 +124,6 @@ impl Listing {
 }
 
 impl State {
-    fn announce(&mut self, event: &CollectionEvent) {
-        self.subscribers.retain(|subscriber| subscriber.send(event.clone()).is_ok());
-    }
-
     fn apply(&mut self, Line { cursor, add, remove, stale, fresh }: Line) {
         self.reports += 1;
         self.cursor = cursor.or(self.cursor.take());
@@ -176,10 +172,10 @@ impl State {
             self.commit(Line { add: vec![key.to_owned()], ..Line::default() });
         } else if was_there && !is_there {
             self.commit(Line { remove: vec![key.to_owned()], ..Line::default() });
-            self.announce(&CollectionEvent::Removed(key.to_owned()));
+            self.subscribers.send(&CollectionEvent::Removed(key.to_owned()));
         }
         if is_there && (has_changed || !was_there) {
-            self.announce(&CollectionEvent::Changed(key.to_owned()));
+            self.subscribers.send(&CollectionEvent::Changed(key.to_owned()));
         }
         is_unchecked
     }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use tokio::io::DuplexStream;
+use tokio::runtime::Handle;
 use tokio_tungstenite::tungstenite::http::Uri;
 
-type Tokens = dyn Fn() -> Result<String, Box<dyn std::error::Error + Send + Sync>> + Send + Sync;
+use crate::token::Blocking;
+use crate::transport::{TokenSource, Transport};
 
 type Connect = dyn Fn() -> DuplexStream + Send + Sync;
 
@@ -14,7 +16,12 @@ type Connect = dyn Fn() -> DuplexStream + Send + Sync;
 #[derive(Clone)]
 pub struct Options {
     pub(crate) nodes: Vec<String>,
-    pub(crate) token: Option<Arc<Tokens>>,
+    pub(crate) token: Option<Arc<dyn TokenSource>>,
+    /// Whether that is a function, which needs no runtime of the app.
+    pub(crate) token_blocks: bool,
+    pub(crate) transport: Option<Arc<dyn Transport>>,
+    /// The runtime of the app, on which those two run.
+    pub(crate) runtime: Option<Handle>,
     pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
     pub(crate) is_online: bool,
     pub(crate) in_process: Option<Arc<Connect>>,
@@ -30,7 +37,16 @@ impl Options {
     /// Creates the options for these nodes, such as `ws://127.0.0.1:8001/sync`. They are tried in order.
     pub fn new(nodes: impl IntoIterator<Item: Into<String>>) -> Self {
         let nodes = nodes.into_iter().map(Into::into).collect();
-        Self { nodes, token: None, tls: None, is_online: true, in_process: None }
+        Self {
+            nodes,
+            token: None,
+            token_blocks: false,
+            transport: None,
+            runtime: None,
+            tls: None,
+            is_online: true,
+            in_process: None,
+        }
     }
 
     /// Creates the options for a node in this process. `connect` returns a stream whose other end it serves.
@@ -45,7 +61,19 @@ impl Options {
         self,
         fetch: impl Fn() -> Result<String, Box<dyn std::error::Error + Send + Sync>> + Send + Sync + 'static,
     ) -> Self {
-        Self { token: Some(Arc::new(fetch)), ..self }
+        Self { token_blocks: true, ..self.token_source(Blocking(Arc::new(fetch))) }
+    }
+
+    /// Like [`Self::token`], for a source that is async.
+    #[must_use]
+    pub fn token_source(self, source: impl TokenSource) -> Self {
+        Self { token: Some(Arc::new(source)), token_blocks: false, ..self }
+    }
+
+    /// Sets the way to reach the nodes, in place of TCP.
+    #[must_use]
+    pub fn transport(self, transport: impl Transport) -> Self {
+        Self { transport: Some(Arc::new(transport)), ..self }
     }
 
     /// Sets the TLS configuration for `wss://`, in place of the system's certificate authorities.

@@ -1,20 +1,38 @@
 //! Fetches tokens, and tells whether a new one may allow more than the current one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
 use crate::Options;
+use crate::transport::{TokenSource, run_on};
 
 const TOKEN_TIME: Duration = Duration::from_secs(15);
 
-/// Calls the app's function, if there is one.
+type Fetched = Result<String, Box<dyn std::error::Error + Send + Sync>>;
+
+/// A function that may block.
+pub(crate) struct Blocking(pub(crate) Arc<dyn Fn() -> Fetched + Send + Sync>);
+
+#[async_trait]
+impl TokenSource for Blocking {
+    async fn token(&self) -> Fetched {
+        let fetch = Arc::clone(&self.0);
+        tokio::task::spawn_blocking(move || fetch()).await?
+    }
+}
+
+/// Asks the app's source, if there is one.
 pub(crate) async fn fetch(options: &Options) -> Result<Option<String>, String> {
-    let Some(fetch) = options.token.clone() else { return Ok(None) };
-    match timeout(TOKEN_TIME, tokio::task::spawn_blocking(move || fetch())).await {
+    let Some(source) = options.token.clone() else { return Ok(None) };
+    // An app that blocks its runtime while it waits for the client must still get the tokens of a function.
+    let runtime = options.runtime.as_ref().filter(|_| !options.token_blocks);
+    match timeout(TOKEN_TIME, run_on(runtime, async move { source.token().await })).await {
         Ok(Ok(Ok(token))) => Ok(Some(token.trim().to_owned())),
         Ok(Ok(Err(why))) => Err(format!("no token: {why}")),
         Ok(Err(panic)) => Err(format!("no token: {panic}")),
