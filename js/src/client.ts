@@ -1,8 +1,8 @@
 import { Collection } from "./collection.js";
 import { Connection, type ConnectionOptions } from "./connection.js";
-import { Document, type Initial } from "./document.js";
+import { Document, type Initial, type View } from "./document.js";
 import { Emitter } from "./emitter.js";
-import { type Json, init } from "./engine.js";
+import { type Json, init, initTyped, typedEngine } from "./engine.js";
 import type { Storage } from "./storage.js";
 import { Uploads } from "./uploads.js";
 
@@ -25,6 +25,8 @@ export interface ClientEvents {
 
 /** The start of the storage key of a collection's list. */
 const LIST = "\0collection:";
+/** That of the copy of a typed document. */
+const VIEW = "\0view:";
 
 /** The documents in one storage, and their connection to a cluster. It reconnects with backoff, and fails over between nodes. */
 export class Client extends Emitter<ClientEvents> {
@@ -40,6 +42,7 @@ export class Client extends Emitter<ClientEvents> {
   readonly #connection: Connection;
   readonly #storage: Storage;
   readonly #documents = new Map<string, Promise<Document>>();
+  readonly #views = new Map<string, Promise<Document>>();
   /** The number of users of each open document. It is infinite for one that the app closes itself. */
   readonly #users = new Map<string, { count: number }>();
   /** The copies in memory: those of the app, and those that are borrowed. */
@@ -59,7 +62,7 @@ export class Client extends Emitter<ClientEvents> {
     if (typeof options.storage?.open !== "function") throw new TypeError("the options need a storage, such as inIndexedDb(name)");
     this.#storage = options.storage;
     this.#connection = new Connection({ WebSocket: Client.fallback, ...options }, (error) => {
-      this.#documents.forEach((opening) => void opening.then((document) => document.reconnect(), () => {}));
+      [...this.#documents.values(), ...this.#views.values()].forEach((opening) => void opening.then((it) => it.reconnect(), () => {}));
       this.#uploads.setConnected(this.#connection.node !== undefined);
       this.#collections.forEach((collection) => collection.reconnect());
       this.emit("connection", { node: this.#connection.node, error });
@@ -99,6 +102,20 @@ export class Client extends Emitter<ClientEvents> {
       setTimeout(() => void opening?.then(closeIfUnused).catch(() => {}));
     };
     return { document, release };
+  }
+
+  /** Opens a local copy of a typed document, which a Rust app edits, and follows it until it is closed. */
+  async view<T = Json>(key: string): Promise<View<T>> {
+    if (typeof key !== "string") throw new TypeError("a key must be a string");
+    const storage: Pick<Storage, "open"> = { open: (_, onChange) => this.#storage.open(VIEW + key, onChange) };
+    const onClose = (closed: Promise<void>): void => {
+      this.#views.delete(key);
+      void this.#inTurn(VIEW + key, () => closed).catch(() => {});
+    };
+    const open = (): Promise<Document> => initTyped().then(() => Document.open(key, storage, () => this.#connection, onClose, typedEngine));
+    const forget = (error: unknown): Promise<never> => (this.#views.delete(key), Promise.reject(error));
+    if (!this.#views.has(key)) this.#views.set(key, this.#inTurn(VIEW + key, open).catch(forget));
+    return (await this.#views.get(key)) as unknown as View<T>;
   }
 
   /**
@@ -197,7 +214,7 @@ export class Client extends Emitter<ClientEvents> {
 
   /** Returns the keys of the stored documents. */
   async keys(): Promise<string[]> {
-    return (await this.#storage.keys()).filter((key) => !key.startsWith(LIST));
+    return (await this.#storage.keys()).filter((key) => !key.startsWith(LIST) && !key.startsWith(VIEW));
   }
 
   /** Goes offline, or starts to connect again. */
@@ -207,7 +224,7 @@ export class Client extends Emitter<ClientEvents> {
 
   /** Closes all documents, collections and the connection. The next client on this storage uploads what is unsent. */
   async close(): Promise<void> {
-    const all = [...this.#documents.values(), ...this.#opening.values()];
+    const all = [...this.#documents.values(), ...this.#views.values(), ...this.#opening.values()];
     await Promise.all(all.map((opening) => opening.then((opened) => opened.close(), () => {})));
     this.setOnline(false);
     await Promise.all(this.#turns.values());

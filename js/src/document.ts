@@ -2,7 +2,7 @@ import { type Change, applyChanges } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
-import { type Json, type JsonInput, type Response, call, stringify } from "./engine.js";
+import { type Engine, type Json, type JsonInput, type Response, jsonEngine, stringify } from "./engine.js";
 import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
 import type { Log, Storage, Unread } from "./storage.js";
 
@@ -48,6 +48,12 @@ export interface EditOptions {
   /** Any value. The edit's changes carry it, so that a view can skip its own. */
   origin?: unknown;
 }
+
+/** A typed document of a Rust app, as JSON. Get one from `Client.view`. Each change has the whole value. */
+export type View<T = Json> = Pick<
+  Document<T>,
+  "key" | "value" | "snapshot" | "get" | "status" | "synced" | "on" | "peers" | "presence" | "setPresence" | "reset" | "close" | "isClosed"
+>;
 
 /** The edits that the next write stores. */
 interface Batch {
@@ -102,13 +108,20 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     readonly key: string,
     private readonly connect: (unsent: () => number) => Connection | undefined,
     private readonly onClose: (closed: Promise<void>) => void,
+    private readonly engine: Engine,
   ) {
     super();
   }
 
   /** @internal `connect` returns the connection, unless a copy with so many unsent edits is not to sync. */
-  static async open(key: string, storage: Storage, connect: Document["connect"], onClose: Document["onClose"]): Promise<Document> {
-    const document = new Document(key, connect, onClose);
+  static async open(
+    key: string,
+    storage: Pick<Storage, "open">,
+    connect: Document["connect"],
+    onClose: Document["onClose"],
+    engine = jsonEngine,
+  ): Promise<Document> {
+    const document = new Document(key, connect, onClose, engine);
     try {
       document.#log = await storage.open(key, () => document.#inBackground(() => {}));
       await document.#turn(() => {});
@@ -243,6 +256,19 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#isCurrent ? new Promise((resolve) => resolve(supply())) : this.#inOrder(supply);
   }
 
+  /**
+   * Runs a migration, unless one with this name has changed the document, here or on another device. Resolves to whether it has
+   * changed anything now. Devices that run it concurrently have one effect; if they have read different values, the results are a
+   * conflict. Call it at each start, and on a new device again after the first sync. `change` gets the value before it.
+   */
+  migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void): Promise<boolean> {
+    return this.#inOrder(() => {
+      if (this.#announce(this.#call<boolean>("isMigrated", stringify(name)))) return false;
+      const steps = record<T>((draft) => change(draft, this.value as Old | null));
+      return this.#announce(this.#call<boolean>("migrate", `[${stringify(name)},${steps}]`));
+    });
+  }
+
   /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
   create(values: Initial<T>): Promise<void> {
     return this.#inOrder(() => void this.#announce(this.#call("create", stepsOf(values as Initial))));
@@ -319,7 +345,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   #call<R>(operation: string, argument = "0", bytes?: Uint8Array): Response<R> {
     if (this.#id === undefined) throw new Error("the document is closed");
-    return call<R>(this.#id, operation, argument, bytes);
+    return this.engine.call<R>(this.#id, operation, argument, bytes);
   }
 
   #free(): void {

@@ -1,4 +1,4 @@
-/** Loads the WebAssembly module, and calls it. */
+/** Loads the WebAssembly modules, and calls them. */
 
 /** Any JSON value. Integers are exact up to 2^53. */
 export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
@@ -14,10 +14,6 @@ interface Exports {
   call(id: number, now: number, jsonLength: number, bytesLength: number): number;
 }
 
-let engine: Exports | undefined;
-/** The error of the trap that has stopped the module. Its state is undefined from then on. */
-let crash: Error | undefined;
-let loading: Promise<void> | undefined;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -26,29 +22,6 @@ const PLAIN = /^[ !#-[\]-~]*$/;
 /** Shorter ASCII is faster to copy by hand. */
 const SHORT_BYTES = 64;
 const NO_BYTES = new Uint8Array();
-let heap = NO_BYTES;
-
-async function download(): Promise<ArrayBuffer> {
-  const response = await fetch(new URL("./dotted.wasm", import.meta.url));
-  if (!response.ok) throw new Error(`cannot load ${response.url}: ${response.status}`);
-  return response.arrayBuffer();
-}
-
-/**
- * Loads the module, once. `Client.open` calls it, and so does the import in Node.
- * @param bytes The contents of `dotted.wasm`, if it is not served beside this file.
- */
-export function init(bytes?: BufferSource): Promise<void> {
-  const load = async (): Promise<void> => {
-    const { instance } = await WebAssembly.instantiate(bytes ?? (await download()));
-    engine = instance.exports as unknown as Exports;
-    engine.start();
-  };
-  return (loading ??= load().catch((error: unknown) => {
-    loading = undefined;
-    throw error;
-  }));
-}
 
 /** Returns whether `JSON.stringify` would drop the contents of an object, as it does with a map, a blob or private fields. */
 function hidesContents(value: object): boolean {
@@ -91,11 +64,6 @@ export interface Response<T> {
   blobs: Uint8Array[];
 }
 
-/** Returns the module's memory. Its view is empty once the memory has grown. */
-function memoryOf({ memory }: Exports): Uint8Array {
-  return heap.length > 0 ? heap : (heap = new Uint8Array(memory.buffer));
-}
-
 function lengthAt(bytes: Uint8Array, at: number): number {
   return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
 }
@@ -116,39 +84,105 @@ function read(bytes: Uint8Array, start: number, end: number): string {
   return text;
 }
 
-/** Executes a request, and returns the place of its response. */
-function send(module: Exports, id: number, json: string, bytes: Uint8Array): number {
-  if (crash) throw crash;
-  try {
-    const input = module.reserve(3 * json.length + bytes.length) >>> 0;
-    const jsonLength = write(json, memoryOf(module), input);
-    if (bytes.length > 0) memoryOf(module).set(bytes, input + jsonLength);
-    return module.call(id, Date.now(), jsonLength, bytes.length) >>> 0;
-  } catch (error) {
-    if (!(error instanceof WebAssembly.RuntimeError)) throw error;
-    // The trap of a panic says only "unreachable".
-    const place = module.panic_message() >>> 0;
-    const memory = memoryOf(module);
-    const reason = place === 0 ? error.message : read(memory, place + 4, place + 4 + lengthAt(memory, place));
-    crash = new Error(`dotted.wasm has stopped, and the app must be reloaded: ${reason}`, { cause: error });
-    throw crash;
+async function download(url: URL): Promise<BufferSource> {
+  const response = await fetch(url);
+  if (!response.ok) throw new Error(`cannot load ${response.url}: ${response.status}`);
+  return response.arrayBuffer();
+}
+
+/** One WebAssembly module. */
+export class Engine {
+  /** Reads a module that is beside this file. */
+  static read = download;
+
+  #module?: Exports;
+  #loading?: Promise<void>;
+  /** The error of the trap that has stopped the module. Its state is undefined from then on. */
+  #crash?: Error;
+  #heap: Uint8Array = NO_BYTES;
+
+  constructor(
+    private readonly name: string,
+    private readonly url: () => URL,
+  ) {}
+
+  /** Loads the module, once. */
+  load(bytes?: BufferSource): Promise<void> {
+    const load = async (): Promise<void> => {
+      const { instance } = await WebAssembly.instantiate(bytes ?? (await Engine.read(this.url())));
+      this.#module = instance.exports as unknown as Exports;
+      this.#module.start();
+    };
+    return (this.#loading ??= load().catch((error: unknown) => {
+      this.#loading = undefined;
+      throw error;
+    }));
+  }
+
+  /** Executes an operation on the document with this id, or on a DVV set for 0. The argument is JSON. */
+  call<T>(id: number, operation: string, argument: string, bytes: Uint8Array = NO_BYTES): Response<T> {
+    if (!this.#module) throw new Error("await init() first");
+    const output = this.#send(this.#module, id, `["${operation}",${argument}]`, bytes);
+    const memory = this.#memoryOf(this.#module);
+    const response: Response<T> = { result: null as T, changes: undefined, blobs: [] };
+    for (let part = 0, end = output + 4; part < lengthAt(memory, output); part += 1) {
+      const start = end + 4;
+      end = start + lengthAt(memory, end);
+      if (part > 1) response.blobs.push(memory.slice(start, end));
+      else if (start === end) continue;
+      else if (part === 1) response.changes = read(memory, start, end);
+      else if (memory[start] === 2) throw new Error(read(memory, start + 1, end));
+      else response.result = (memory[start] === 1 ? read(memory, start + 1, end) : JSON.parse(read(memory, start + 1, end))) as T;
+    }
+    return response;
+  }
+
+  /** Returns the module's memory. Its view is empty once the memory has grown. */
+  #memoryOf({ memory }: Exports): Uint8Array {
+    return this.#heap.length > 0 ? this.#heap : (this.#heap = new Uint8Array(memory.buffer));
+  }
+
+  /** Executes a request, and returns the place of its response. */
+  #send(module: Exports, id: number, json: string, bytes: Uint8Array): number {
+    if (this.#crash) throw this.#crash;
+    try {
+      const input = module.reserve(3 * json.length + bytes.length) >>> 0;
+      const jsonLength = write(json, this.#memoryOf(module), input);
+      if (bytes.length > 0) this.#memoryOf(module).set(bytes, input + jsonLength);
+      return module.call(id, Date.now(), jsonLength, bytes.length) >>> 0;
+    } catch (error) {
+      if (!(error instanceof WebAssembly.RuntimeError)) throw error;
+      // The trap of a panic says only "unreachable".
+      const place = module.panic_message() >>> 0;
+      const memory = this.#memoryOf(module);
+      const reason = place === 0 ? error.message : read(memory, place + 4, place + 4 + lengthAt(memory, place));
+      this.#crash = new Error(`${this.name} has stopped, and the app must be reloaded: ${reason}`, { cause: error });
+      throw this.#crash;
+    }
   }
 }
 
-/** Executes an operation on the document with this id, or on a DVV set for 0. The argument is JSON. */
-export function call<T>(id: number, operation: string, argument: string, bytes: Uint8Array = NO_BYTES): Response<T> {
-  if (!engine) throw new Error("await init() first");
-  const output = send(engine, id, `["${operation}",${argument}]`, bytes);
-  const memory = memoryOf(engine);
-  const response: Response<T> = { result: null as T, changes: undefined, blobs: [] };
-  for (let part = 0, end = output + 4; part < lengthAt(memory, output); part += 1) {
-    const start = end + 4;
-    end = start + lengthAt(memory, end);
-    if (part > 1) response.blobs.push(memory.slice(start, end));
-    else if (start === end) continue;
-    else if (part === 1) response.changes = read(memory, start, end);
-    else if (memory[start] === 2) throw new Error(read(memory, start + 1, end));
-    else response.result = (memory[start] === 1 ? read(memory, start + 1, end) : JSON.parse(read(memory, start + 1, end))) as T;
-  }
-  return response;
+// Bundlers find the modules by these expressions.
+export const jsonEngine = new Engine("dotted.wasm", () => new URL("./dotted.wasm", import.meta.url));
+export const typedEngine = new Engine("dotted-typed.wasm", () => new URL("./dotted-typed.wasm", import.meta.url));
+
+/**
+ * Loads the module, once. `Client.open` calls it, and so does the import in Node.
+ * @param bytes The contents of `dotted.wasm`, if it is not served beside this file.
+ */
+export function init(bytes?: BufferSource): Promise<void> {
+  return jsonEngine.load(bytes);
+}
+
+/**
+ * Loads the module for typed documents, once. `Client.view` calls it.
+ * @param bytes The contents of `dotted-typed.wasm`, if it is not served beside this file.
+ */
+export function initTyped(bytes?: BufferSource): Promise<void> {
+  return typedEngine.load(bytes);
+}
+
+/** Calls the module for JSON. */
+export function call<T>(id: number, operation: string, argument: string, bytes?: Uint8Array): Response<T> {
+  return jsonEngine.call(id, operation, argument, bytes);
 }

@@ -240,3 +240,23 @@ test("defaults are no edit, and those of a later version show in a document that
   assert.equal(await later.initialize({ title: "Board", hint: "drop", theme: "dark" }), false);
   assert.deepEqual(later.value, { title: "Untitled", theme: "dark" });
 });
+
+test("a migration that two devices run offline has one effect", async () => {
+  const [[ann, hers], [bob, his]] = [await open("migrate"), await open("migrate")];
+  await ann.edit((draft) => draft.set([], { tag: "red", euros: 7 }));
+  await until(() => bob.get(["tag"]));
+  const upgrade = (draft, old) => {
+    draft.set(["tags"], [old.tag]);
+    draft.setText(["title"], old.tag);
+    draft.add(["cents"], 100 * old.euros);
+    draft.remove(["euros"]);
+  };
+  [hers, his].forEach((client) => client.setOnline(false));
+  assert.deepEqual([await ann.migrate("v2", upgrade), await bob.migrate("v2", upgrade), await bob.migrate("v2", upgrade)], [true, true, false]);
+  await ann.edit((draft) => draft.add(["cents"], 1));
+  await bob.edit((draft) => draft.push(["tags"], "blue"));
+  [hers, his].forEach((client) => client.setOnline(true));
+  await until(() => bob.get(["cents"]) > 700 && ann.get(["tags"]).length > 1);
+  const expected = { tag: "red", tags: ["red", "blue"], title: "red", cents: 701 };
+  assert.deepEqual([ann.value, bob.value, ann.allConflicts()], [expected, expected, []]);
+});

@@ -6,7 +6,7 @@ use crate::shell::{Outcome, command, in_root, run};
 use crate::tools;
 
 const TARGET: &str = "wasm32-unknown-unknown";
-/// The gzipped module must not grow past this.
+/// A gzipped module must not grow past this.
 const MODULE_BYTES: usize = 550_000;
 /// Leaves out the code for stored objects and packed maps, which is 8 % of the module.
 const SMALL_CODE: &str = "--cfg=crdt_small_code";
@@ -39,7 +39,8 @@ pub(crate) fn compile(flags: &str) -> Outcome {
 /// Builds the package, and packs it into `target/npm`.
 pub(crate) fn build(library: Std) -> Outcome {
     compile("--project js --pretty")?;
-    build_module(library)?;
+    build_module(library, "dotted.wasm", "")?;
+    build_module(library, "dotted-typed.wasm", "typed")?;
     let mut minify = Command::new(in_root("js/node_modules/.bin/esbuild"));
     minify.args(["dist/*.js", "--minify", "--allow-overwrite", "--outdir=dist", "--log-level=warning"]);
     run(minify.current_dir(in_root("js")))?;
@@ -48,16 +49,17 @@ pub(crate) fn build(library: Std) -> Outcome {
     run(command("npm pack --silent --pack-destination").arg(&packed).current_dir(in_root("js")))
 }
 
-fn build_module(library: Std) -> Outcome {
+fn build_module(library: Std, name: &str, features: &str) -> Outcome {
     let bin = tools::wasm_toolchain()?;
     let mut cargo = Command::new(bin.join("cargo"));
     cargo.args("build --quiet -p dotted-wasm --profile wasm --target-dir target/js --target".split(' ')).arg(TARGET);
+    cargo.args(["--features", features]);
     if library == Std::Smallest {
         cargo.args(SMALL_STD).env("RUSTC_BOOTSTRAP", "1");
     }
     run(cargo.env("RUSTFLAGS", SMALL_CODE).env("RUSTC", bin.join("rustc")).current_dir(in_root("")))?;
     let built = in_root(&format!("target/js/{TARGET}/wasm/dotted_wasm.wasm"));
-    let module = in_root("js/dist/dotted.wasm");
+    let module = in_root("js/dist").join(name);
     let mut optimize = Command::new(bin.join("wasm-opt"));
     run(optimize.args(["-Oz", "--strip-debug", "--strip-producers"]).arg(built).arg("-o").arg(&module))?;
     let gzip = command("gzip --best --stdout").arg(&module).output()?;

@@ -5,14 +5,12 @@ use std::error::Error;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::Receiver;
 
-use crdt::hub::{Device, Secret, Status};
-use crdt::{Bias, ChangeEvent, ChangeKind, Conflict, DotStore as _, Json, Loaded, Storage, Text, TextCursor, Unit};
+use crdt::hub::{Content, Device, Secret, Status};
+use crdt::{DotStore as _, Loaded, Storage};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::steps::{edit, index, path, path_value};
 use crate::{Outcome, text};
 
 /// The time of the current request, in milliseconds since 1970.
@@ -25,7 +23,7 @@ pub(crate) fn set_time(now_ms: u64) {
 /// The next write: whether it replaces the storage, and its bytes.
 type Write = Rc<RefCell<(bool, Vec<u8>)>>;
 
-struct Queued {
+pub(crate) struct Queued {
     loaded: Option<Loaded>,
     name: String,
     write: Write,
@@ -51,33 +49,39 @@ impl Storage for Queued {
     }
 }
 
-pub(crate) struct Document {
-    device: Device<Queued>,
+/// The part of a document that depends on whether it holds JSON.
+pub(crate) trait Contents: Default + 'static {
+    type Content: Content;
+
+    fn execute(
+        &mut self,
+        device: &mut Device<Queued, Self::Content>,
+        operation: &str,
+        argument: &Value,
+        bytes: &[u8],
+        blobs: &mut Vec<Vec<u8>>,
+    ) -> Outcome;
+
+    /// Notes that the contents may have changed from outside.
+    fn note_arrival(&mut self) {}
+
+    /// Returns the JSON of each change since the last call.
+    fn changes(&mut self, device: &Device<Queued, Self::Content>) -> Vec<String>;
+}
+
+pub(crate) trait AnyDocument {
+    fn execute(&mut self, operation: &str, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome;
+
+    /// Returns the JSON of the changes since the last call, or nothing if there are none.
+    fn changes(&mut self) -> String;
+}
+
+pub(crate) struct Document<C: Contents> {
+    device: Device<Queued, C::Content>,
     write: Write,
-    /// Events cost time, so they begin with the first listener.
-    changes: Option<Receiver<ChangeEvent>>,
+    contents: C,
     /// The status and the peers of the last poll.
     polled: Option<(Status, Value)>,
-}
-
-fn event(change: &ChangeEvent) -> String {
-    let values = || change.json().map(Value::to_string).collect::<Vec<_>>().join(",");
-    let fields = match &change.kind {
-        ChangeKind::Removed => r#""removed""#.to_owned(),
-        ChangeKind::Splice { index, removed, inserted } => {
-            format!(r#""splice","index":{index},"removed":{removed},"inserted":{inserted},"values":[{}]"#, values())
-        }
-        ChangeKind::Text { at, removed, inserted } => {
-            let [removed, inserted] = [removed, inserted].map(|text| Value::from(text.as_str()));
-            format!(r#""text","index":{},"removed":{removed},"inserted":{inserted}"#, at.utf16)
-        }
-        _ => format!(r#""value","value":{}"#, values()),
-    };
-    format!(r#"{{"kind":{fields},"path":{},"isLocal":{}}}"#, path_value(&change.path), change.is_local)
-}
-
-fn conflict(it: Conflict) -> Value {
-    json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values})
 }
 
 fn status(status: &Status) -> Value {
@@ -93,7 +97,7 @@ fn status(status: &Status) -> Value {
 }
 
 /// Opens the stored bytes. The argument has a random seed for the secrets of its actors.
-fn open(argument: &Value, bytes: &[u8], write: Write) -> Result<Device<Queued>, Box<dyn Error>> {
+fn open<C: Content>(argument: &Value, bytes: &[u8], write: Write) -> Result<Device<Queued, C>, Box<dyn Error>> {
     let is_original = argument["isOriginal"] == true;
     let loaded = (!bytes.is_empty()).then(|| Loaded { bytes: bytes.to_vec(), is_original });
     let mut seed = Sha256::digest(text(&argument["seed"])?);
@@ -102,86 +106,49 @@ fn open(argument: &Value, bytes: &[u8], write: Write) -> Result<Device<Queued>, 
         Secret::try_from(&Sha256::digest(&seed[..16])[..16]).map_err(io::Error::other)
     };
     let storage = Queued { loaded, name: text(&argument["name"])?.to_owned(), write };
-    Ok(Device::open(storage, || NOW_MS.load(Ordering::Relaxed), random)?)
+    Ok(Device::open_as(storage, || NOW_MS.load(Ordering::Relaxed), random)?)
 }
 
-impl Document {
-    pub(crate) fn open(argument: &Value, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
+impl<C: Contents> AnyDocument for Document<C> {
+    fn execute(&mut self, operation: &str, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
+        if ["receive", "follow", "takeOver", "reset"].contains(&operation) {
+            self.contents.note_arrival();
+        }
+        self.execute_any(operation, argument, bytes, blobs)
+    }
+
+    fn changes(&mut self) -> String {
+        let events = self.contents.changes(&self.device);
+        if events.is_empty() { String::new() } else { format!("[{}]", events.join(",")) }
+    }
+}
+
+impl<C: Contents> Document<C> {
+    pub(crate) fn open(argument: &Value, bytes: &[u8]) -> Result<Box<dyn AnyDocument>, Box<dyn Error>> {
         let write = Write::default();
         let mut device = open(argument, bytes, Rc::clone(&write))?;
         device.defer_edits();
-        Ok(Self { device, write, changes: None, polled: None })
+        Ok(Box::new(Self { device, write, contents: C::default(), polled: None }))
     }
 
-    /// Returns the JSON of the changes since the last call, or nothing if there are none.
-    pub(crate) fn changes(&self) -> String {
-        let events: Vec<String> = self.changes.iter().flat_map(Receiver::try_iter).map(|it| event(&it)).collect();
-        if events.is_empty() { String::new() } else { format!("[{}]", events.join(",")) }
-    }
-
-    pub(crate) fn execute(
-        &mut self,
-        operation: &str,
-        argument: &Value,
-        bytes: &[u8],
-        blobs: &mut Vec<Vec<u8>>,
-    ) -> Outcome {
+    /// Executes the operations that all documents have.
+    fn execute_any(&mut self, operation: &str, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
         let device = &mut self.device;
         match operation {
-            "edit" => {
-                argument[1].as_str().into_iter().for_each(|group| _ = device.in_group(group));
-                // A step that fails the whole edit has a message that names the step.
-                let mut refusal = None;
-                let outcome =
-                    device.try_edit(|root| edit(&argument[0], root).inspect_err(|why| refusal = Some(why.to_string())));
-                refusal.map_or(outcome, |why| Err(why.into()))?;
-            }
             "poll" => return self.poll(blobs),
-            "get" => match device.at(&path(argument)?).map(Json::to_value) {
-                Some(text @ Value::String(_)) => return Ok(text),
-                other => return Ok(other.into_iter().collect()),
-            },
-            "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
-            "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),
-            "allConflicts" => return Ok(device.all_conflicts().into_iter().map(conflict).collect()),
-            "resolve" => {
-                let (id, choice) = (text(&argument[0])?, index(&argument[1])?);
-                return Ok(device.edit(|root| root.resolve(id, choice))?.into());
-            }
-            "cursor" | "indexOf" => return self.locate(argument, bytes, blobs),
-            "undo" => return Ok(device.undo()?.into()),
-            "redo" => return Ok(device.redo()?.into()),
             "follow" => return Ok(device.follow(bytes).into()),
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
-            "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
-            "create" => device.create(|root| edit(argument, root))?,
             "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),
-            "subscribe" => self.changes = Some(device.subscribe()),
             "save" => device.save()?,
             "reset" => device.reset()?,
             "delete" => device.delete()?,
             "presence" => device.set_presence(argument)?,
             "connect" => device.connect(text(argument)?.as_bytes()),
             "disconnect" => blobs.push(device.disconnect()),
-            _ => device.receive(bytes),
+            "receive" => device.receive(bytes),
+            _ => return self.contents.execute(device, operation, argument, bytes, blobs),
         }
-        Ok(Value::Null)
-    }
-
-    /// For `[path]`, returns the index of the cursor in the bytes. For `[path, index, bias]`, adds a cursor to the blobs.
-    fn locate(&self, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
-        let (place, empty) = (self.device.at(&path(&argument[0])?), Text::default());
-        let Some(note) = place.filter(|it| it.is_text()).map(|it| it.text().unwrap_or(&empty)) else {
-            return Ok(Value::Null);
-        };
-        if argument[1].is_null() {
-            let cursor = TextCursor::from_bytes(bytes).map_err(|_| "that is not a cursor")?;
-            return Ok(note.index_of(&cursor).and_then(|index| note.convert(index, Unit::Char, Unit::Utf16)).into());
-        }
-        let bias = if argument[2] == "left" { Bias::Left } else { Bias::Right };
-        let index = note.convert(index(&argument[1])?, Unit::Utf16, Unit::Char);
-        blobs.extend(index.and_then(|index| note.cursor(index, bias)).map(|cursor| cursor.to_bytes()));
         Ok(Value::Null)
     }
 

@@ -1,4 +1,5 @@
-//! The WebAssembly module of the npm package. It imports nothing, and `js/src/engine.ts` sends it requests.
+//! The WebAssembly module of the npm package. It imports nothing, and `js/src/engine.ts` sends it requests. It is built twice,
+//! so that only apps that follow typed documents download the code for them.
 //!
 //! ```text
 //! request  = the JSON [operation, argument], then bytes
@@ -8,14 +9,18 @@
 
 mod document;
 mod dvv_set;
+mod json;
 mod steps;
+mod typed;
 
 use std::cell::{OnceCell, RefCell};
 use std::error::Error;
 
 use serde_json::Value;
 
-use crate::document::Document;
+use crate::document::{AnyDocument, Document};
+use crate::json::JsonContents;
+use crate::typed::TypedContents;
 
 /// The result of a request, or its error.
 type Outcome = Result<Value, Box<dyn Error>>;
@@ -28,7 +33,7 @@ struct Engine {
     request: Vec<u8>,
     response: Vec<u8>,
     /// By id. The caller reuses the ids of closed ones.
-    documents: Vec<Option<Document>>,
+    documents: Vec<Option<Box<dyn AnyDocument>>>,
 }
 
 /// It is smaller and faster than the default allocator.
@@ -83,7 +88,7 @@ pub extern "C" fn call(id: usize, now_ms: f64, json_len: usize, bytes_len: usize
             Ok(result) => (Some(0), result.to_string()),
             Err(why) => (Some(2), why.to_string()),
         };
-        let changes = documents.get(id).and_then(Option::as_ref).map(Document::changes).unwrap_or_default();
+        let changes = documents.get_mut(id).and_then(Option::as_mut).map(|it| it.changes()).unwrap_or_default();
         response.clear();
         response.shrink_to(KEPT_BYTES);
         response.extend_from_slice(&(2 + blobs.len() as u32).to_le_bytes());
@@ -104,7 +109,7 @@ fn text(value: &Value) -> Result<&str, &'static str> {
 }
 
 fn execute(
-    documents: &mut Vec<Option<Document>>,
+    documents: &mut Vec<Option<Box<dyn AnyDocument>>>,
     id: usize,
     request: &Value,
     bytes: &[u8],
@@ -113,8 +118,9 @@ fn execute(
     let (operation, argument) = (text(&request[0])?, &request[1]);
     documents.resize_with(documents.len().max(id + 1), || None);
     match (operation, &mut documents[id]) {
-        _ if id == 0 => return dvv_set::execute(operation, argument, bytes, blobs),
-        ("open", place) => *place = Some(Document::open(argument, bytes)?),
+        _ if id == 0 && !cfg!(feature = "typed") => return dvv_set::execute(operation, argument, bytes, blobs),
+        ("open", place) if cfg!(feature = "typed") => *place = Some(Document::<TypedContents>::open(argument, bytes)?),
+        ("open", place) => *place = Some(Document::<JsonContents>::open(argument, bytes)?),
         ("close", place) => *place = None,
         (_, place) => {
             return place.as_mut().ok_or("the document is closed")?.execute(operation, argument, bytes, blobs);
