@@ -295,9 +295,9 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Repairs what the merges of others' edits with its unsent ones require. All else is left to the node, so that a device
     /// that has not edited never writes.
-    fn repair(&mut self) -> Result<(), Error<ActorId>> {
+    fn repair(&mut self, had_unsent: bool) -> Result<(), Error<ActorId>> {
         let is_editable = !self.note.is_deleted && !self.note.is_deleting;
-        if is_editable && self.unsent() > 0 {
+        if is_editable && (had_unsent || self.unsent() > 0) {
             return self.durable.repair();
         }
         *self.durable.findings() = Findings::default();

@@ -168,6 +168,9 @@ impl World for Devices {
             1 => {
                 self.node.hub = crdt::hub::Hub::default();
                 self.node.load();
+                // The changes load in another order than they came in, which may reveal more to repair.
+                let repair = self.node.hub.repair(&mut self.node.author, now_ms).unwrap();
+                self.node.store(repair);
             }
             _ => {
                 self.node.hub.compact_early(&mut self.node.author, now_ms, crdt::hub::Horizon::Now, true).unwrap();

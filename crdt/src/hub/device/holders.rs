@@ -24,7 +24,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// [`DeviceError`] if the storage fails.
     pub fn store(&mut self) -> Result<(), DeviceError> {
         // Another holder's merges may have met the deferred edits.
-        self.repair()?;
+        self.repair(false)?;
         Ok(self.durable.history().map(drop)?)
     }
 

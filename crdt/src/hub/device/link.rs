@@ -155,6 +155,8 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Takes a message from the node.
     pub fn receive(&mut self, message: &[u8]) {
         let Some(mut link) = self.link.take() else { return };
+        // A rebase may find its edits at the node already.
+        let had_unsent = self.unsent() > 0;
         if let Err(problem) = self.handle(message, &mut link) {
             match (problem.kind, link.rebase) {
                 (ProblemKind::ActorReused, Rebasing::No) => link.begin_rebase(),
@@ -162,7 +164,7 @@ impl<T: Storage, C: Content> Device<T, C> {
                 _ => drop(link.problem.get_or_insert(problem)),
             }
         }
-        if let Err(why) = self.repair() {
+        if let Err(why) = self.repair(had_unsent) {
             link.problem.get_or_insert(SyncError::from(why).into());
         }
         if let Some(stored) = link.stored.as_ref().filter(|_| link.rebase != Rebasing::Waiting) {

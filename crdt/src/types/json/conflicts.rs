@@ -421,7 +421,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     /// Makes what is left of a removed value a value again, with all inside it.
-    fn confirm(&mut self, remnant: &Json<A>) -> Result<(), Error<A>> {
+    pub(super) fn confirm(&mut self, remnant: &Json<A>) -> Result<(), Error<A>> {
         if let Some(kind) = remnant.kind().filter(|_| remnant.is_remnant()) {
             self.put(kind.clone())?;
         }

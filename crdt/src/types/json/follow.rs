@@ -36,6 +36,11 @@ impl<A: Actor> Move<A> {
         self.note.id == note.id && self.note.key == note.key
     }
 
+    /// Returns whether a repair has made it, to undo another. Its value has nowhere else to go.
+    fn is_way_back(&self) -> bool {
+        self.note.id.counter >= FIRST_DERIVED
+    }
+
     fn rank(&self) -> (Hlc, Dot<A>) {
         (self.note.at, self.note.id.clone())
     }
@@ -58,6 +63,8 @@ pub(super) struct Relocation<A> {
     pub(super) source: Address<A>,
     pub(super) target: Address<A>,
     pub(super) renaming: Renaming<A>,
+    /// Whether the edit has removed the value that has moved.
+    pub(super) is_removal: bool,
 }
 
 fn overlaps<A: Actor>(one: &Dots<A>, other: &Dots<A>) -> bool {
@@ -68,9 +75,9 @@ impl<'j, A: Actor> Moves<'j, A> {
     pub(super) fn of(state: &'j Json<A>, seen: &'j Dots<A>, derivation: Derivation<A>) -> Self {
         let (mut all, mut arrivals) = (Vec::<Move<A>>::new(), BTreeMap::new());
         state.each_place(&mut |address, place, is_removed| {
-            let (first, mut arrived_at) = (all.len(), Hlc(0));
+            let (first, mut arrived_at) = (all.len(), None);
             for (_, note) in place.notes(&[Kind::Arrived]) {
-                arrived_at = arrived_at.max(note.at);
+                arrived_at = arrived_at.max(Some((note.at, note.id.clone())));
                 arrivals.insert(note.id.clone(), (address.to_vec(), note));
             }
             for (_, note) in [Kind::Moved, Kind::Followed].into_iter().flat_map(|kind| place.notes(&[kind])) {
@@ -86,7 +93,10 @@ impl<'j, A: Actor> Moves<'j, A> {
                 }
             }
             let latest = all[first..].iter_mut().max_by_key(|it| it.rank());
-            latest.into_iter().for_each(|it| it.has_vacated = is_removed && it.note.at >= arrived_at);
+            // A value may be sent back to the place where it is, and then has not left it.
+            let is_last =
+                |it: &Move<A>| arrived_at.as_ref().is_none_or(|(at, id)| it.note.at >= *at && it.note.id != *id);
+            latest.into_iter().for_each(|it| it.has_vacated = is_removed && is_last(it));
         });
         Self { state, seen, derivation, all, arrivals }
     }
@@ -130,13 +140,13 @@ impl<'j, A: Actor> Moves<'j, A> {
     /// If two moves have copied one value, moves the loser's copy onto the winner's. A move out of a value wins against the
     /// move of that value.
     fn merge_copies(&self, root: &mut Edit<'_, Json<A>>, findings: &mut Findings<A>) -> Result<bool, Error<A>> {
-        for winner in &self.all {
+        let loses = |loser: &Move<A>, winner: &Move<A>| {
+            loser.rank() < winner.rank() && overlaps(&loser.note.dots, &winner.note.dots)
+        };
+        for winner in self.all.iter().filter(|it| !self.at(&it.source).iter().any(|rival| loses(it, rival))) {
             for loser in self.around(&winner.source) {
                 let is_rival = loser.source == winner.source;
-                let has_lost = match is_rival {
-                    true => loser.rank() < winner.rank() && overlaps(&loser.note.dots, &winner.note.dots),
-                    false => overlaps(&loser.carried, &winner.carried),
-                };
+                let has_lost = if is_rival { loses(loser, winner) } else { overlaps(&loser.carried, &winner.carried) };
                 let Some(copy) = self.image(&winner.source, loser).filter(|_| has_lost) else { continue };
                 let Some(target) = self.destination(winner) else { continue };
                 let is_done =
@@ -145,20 +155,11 @@ impl<'j, A: Actor> Moves<'j, A> {
                     continue;
                 }
                 let redirected = self.redirect(winner, loser, copy);
-                if redirected.source == *target {
-                    // Both are in one member, so only the loser's own dots go.
-                    let own = self.state.place_at(target).map(Json::cargo).unwrap_or_default();
-                    let own = own.intersection(&self.renaming(loser).dots(&loser.carried));
-                    let note = Note { len: 0, ..redirected.note.clone() };
-                    return self.carry(root, (&redirected, note), &own, findings).map(|()| true);
+                let (note, cargo) = self.losing_copy(&redirected, loser, target);
+                self.carry(root, (&redirected, note), &cargo, findings)?;
+                if redirected.source != *target {
+                    hide(root, &redirected.source)?;
                 }
-                let place = self.state.place_at(&redirected.source);
-                let is_element = matches!(redirected.source.last(), Some(Link::Item(_)));
-                // A member may hold another value by now.
-                let cargo = place.map(Json::cargo).filter(|it| is_element || overlaps(it, &redirected.carried));
-                let note = Note { len: cargo.is_some().into(), ..redirected.note.clone() };
-                self.carry(root, (&redirected, note), &cargo.unwrap_or_default(), findings)?;
-                hide(root, &redirected.source)?;
                 if is_rival && container_of(&redirected.source) != container_of(target) {
                     self.overrule(root, loser, target)?;
                 }
@@ -166,6 +167,29 @@ impl<'j, A: Actor> Moves<'j, A> {
             }
         }
         Ok(false)
+    }
+
+    /// Returns the note of a redirected move, and the dots that it takes from the loser's copy.
+    fn losing_copy(&self, redirected: &Move<A>, loser: &Move<A>, target: &Address<A>) -> (Note<A>, Dots<A>) {
+        let nothing = Json::default();
+        let place = self.state.place_at(&redirected.source).unwrap_or(&nothing);
+        let (mut note, cargo) = (Note { len: 0, ..redirected.note.clone() }, place.cargo());
+        let (own, atoms) = (cargo.intersection(&self.renaming(loser).dots(&loser.carried)), place.atom_dots());
+        let is_member = matches!(redirected.source.last(), Some(Link::Key(_)));
+        if target.starts_with(&redirected.source) {
+            return (note, own);
+        }
+        // A member may hold another value too, which stays.
+        if is_member && overlaps(&atoms, &own) && !own.covers(&atoms) {
+            let arrivals = place.notes(&[Kind::Arrived]).into_iter().map(|(_, arrival)| arrival.id);
+            note.other.extend(arrivals.filter(|id| *id != loser.note.id));
+            return (note, own);
+        }
+        // It may also hold another value instead.
+        if is_member && !overlaps(&cargo, &redirected.carried) {
+            return (note, Dots::new());
+        }
+        (Note { len: 1, ..note }, cargo)
     }
 
     /// Returns the winner's move as one from the loser's copy.
@@ -202,10 +226,27 @@ impl<'j, A: Actor> Moves<'j, A> {
         findings.displaced.iter().filter(is_displaced).for_each(|(_, dots)| unseen.union(dots));
         let is_for_it = |(id, _): &&(Dot<A>, Dots<A>)| *id == it.note.id;
         findings.unseen.iter().filter(is_for_it).for_each(|(_, dots)| unseen.union(dots));
-        let Some(place) = self.state.place_at(&it.source).filter(|_| it.has_vacated || !unseen.is_empty()) else {
-            return Dots::new();
-        };
-        if it.has_vacated { place.cargo() } else { place.cargo().intersection(&unseen) }
+        let Some(place) = self.state.place_at(&it.source) else { return Dots::new() };
+        if it.has_vacated {
+            return place.cargo();
+        }
+        unseen.union(&self.in_taken_elements(it, place));
+        if unseen.is_empty() { unseen } else { place.cargo().intersection(&unseen) }
+    }
+
+    /// Returns the dots at the source of a move that are in the elements which it has taken, and no undo has brought back.
+    fn in_taken_elements(&self, it: &Move<A>, source: &Json<A>) -> Dots<A> {
+        let mut dots = Dots::new();
+        source.each_place(&mut |address, place, is_removed| {
+            let Some(Link::Item(id)) = address.last() else { return };
+            if is_removed && it.carried.contains(id) {
+                let copy = self.renaming(it).dot(id);
+                if !self.all.iter().any(|back| back.note.other.contains(&copy)) {
+                    dots.union(&place.dots());
+                }
+            }
+        });
+        dots
     }
 
     /// Returns the moves that the value of one has gone through or must still follow, and the place where it is now.
@@ -244,11 +285,11 @@ impl<'j, A: Actor> Moves<'j, A> {
                 break;
             }
             if let Some(end) = way.iter().position(|next| next.note.id == it.note.id && next.source == it.source) {
-                let latest =
-                    way[..=end].iter().filter(|it| !self.pending(it, findings).is_empty()).max_by_key(|it| it.rank());
-                let Some((_, now)) = self.way(latest.unwrap_or(&it), findings) else { continue };
+                let is_open = |it: &&&Move<A>| !it.is_way_back() && !self.pending(it, findings).is_empty();
+                let Some(latest) = way[..=end].iter().filter(is_open).max_by_key(|it| it.rank()) else { continue };
+                let Some((_, now)) = self.way(latest, findings) else { continue };
                 let cargo = self.state.place_at(&now).map(Json::cargo).unwrap_or_default();
-                return self.send_back(root, latest.unwrap_or(&it), (now, &cargo, None), findings).map(|()| true);
+                return self.send_back(root, latest, (now, &cargo, None), findings).map(|()| true);
             }
             if let Some(resets) = resets {
                 return root.erase(&self.state.part(&resets)).map(|()| true);
@@ -310,10 +351,9 @@ impl<'j, A: Actor> Moves<'j, A> {
                 continue;
             }
             let Some(rival) = holders.insert(address, (it, own.clone())) else { continue };
-            // A value that has been sent back has nowhere else to go.
-            let rank = |it: &Move<A>| (it.note.id.counter >= FIRST_DERIVED, it.rank());
+            let rank = |it: &Move<A>| (it.is_way_back(), it.rank());
             let (winner, (loser, own)) = if rank(rival.0) < rank(it) { (it, rival) } else { (rival.0, (it, own)) };
-            if !rank(loser).0 {
+            if !loser.is_way_back() {
                 let cargo = own.intersection(&place.cargo());
                 return self.send_back(root, loser, (address.clone(), &cargo, Some(winner)), findings).map(|()| true);
             }
@@ -336,7 +376,7 @@ impl<'j, A: Actor> Moves<'j, A> {
         let note = Note { kind: Kind::Moved, len: winner.is_none().into(), other, ..arrival.clone() };
         let back = Move { source: now, note: note.clone(), carried: Dots::new(), has_vacated: false };
         findings.unseen.retain(|(id, _)| *id != lost.note.id);
-        self.carry_to(root, (&back, note), cargo, &lost.source)?;
+        self.carry_to(root, (&back, note), (cargo, &lost.source), findings)?;
         hide(root, &back.source)?;
         if let [array @ .., Link::Item(id)] = &lost.source[..] {
             root.at_address(array, &mut |array| array.list().restore_item(id))?;
@@ -354,13 +394,17 @@ impl<'j, A: Actor> Moves<'j, A> {
         findings: &mut Findings<A>,
     ) -> Result<(), Error<A>> {
         let Some(target) = self.destination(it) else { return Ok(()) };
-        let (copies, value) = (self.carry_to(root, (it, note), cargo, target)?, self.trace(it, &it.note.dots));
+        let copies = self.carry_to(root, (it, note), (cargo, target), findings)?;
+        let value = self.trace(it, &it.note.dots);
         // A value that was removed stays so wherever it goes.
         for (_, spared) in self.state.place_at(&it.source).into_iter().flat_map(|place| place.notes(&[Kind::Spared])) {
             findings.removed.union(&self.renaming(it).dots(&spared.dots.intersection(&it.carried)));
         }
-        let next = self.around(target).filter(|next| overlaps(&next.carried, &value));
-        findings.unseen.extend(next.map(|next| (next.note.id.clone(), copies.clone())));
+        for len in 0..=target.len() {
+            // The earlier moves from that place have lost, or were undone.
+            let next = self.at(&target[..len]).iter().filter(|next| overlaps(&next.carried, &value));
+            findings.unseen.extend(next.max_by_key(|it| it.rank()).map(|next| (next.note.id.clone(), copies.clone())));
+        }
         Ok(())
     }
 
@@ -369,15 +413,19 @@ impl<'j, A: Actor> Moves<'j, A> {
         &self,
         root: &mut Edit<'_, Json<A>>,
         (it, mut note): (&Move<A>, Note<A>),
-        cargo: &Dots<A>,
-        target: &[Link<A>],
+        (cargo, target): (&Dots<A>, &[Link<A>]),
+        findings: &mut Findings<A>,
     ) -> Result<Dots<A>, Error<A>> {
         let nothing = Json::default();
         let (source, renaming) = (self.state.place_at(&it.source).unwrap_or(&nothing), self.renaming(it));
         let layout = Layout::of(source);
         let mut needed = layout.with_anchors(cargo.clone(), |anchor| self.seen.contains(&renaming.dot(anchor)));
-        needed.union(&layout.ids);
+        let staying = source.dots().minus(cargo);
+        // The id of an element that stays is the dot of its presence.
+        needed.union(&layout.ids.minus(&staying));
         let news = from_counter(&renaming.dots(&needed), FIRST_DERIVED).minus(self.seen);
+        // An anchor that belongs to another value is a tombstone in the copy.
+        findings.removed.union(&renaming.dots(&needed.intersection(&staying)).intersection(&news));
         let copy = Copy::of(source, &layout, renaming, &news);
         note.dots.union(cargo);
         root.at_address(&it.source, &mut |place| {
@@ -459,20 +507,25 @@ impl<'j, A: Actor> Moves<'j, A> {
         Ok(!live.is_empty() || !whole.is_empty())
     }
 
-    /// Returns the innermost move by another actor that has taken along some of what an edit has added at an address. The edit
-    /// that has written a value itself does not follow it.
-    pub(super) fn next_of(&self, address: &[Link<A>], added: &Json<A>, own: &A) -> Option<Relocation<A>> {
+    /// Returns the innermost move by another actor that has taken along some of what an edit has added at an address, or a
+    /// value that it has removed. The edit that has written a value itself does not follow it.
+    pub(super) fn next_of(&self, address: &[Link<A>], step: &[Json<A>; 2], own: &A) -> Option<Relocation<A>> {
+        let nothing = Json::default();
         self.all.iter().rev().filter(|it| it.note.id.actor != *own).find_map(|it| {
             let (source, target) = match it.source.strip_prefix(address) {
                 Some(inner) => (inner, self.destination(it)?.clone()),
                 None if address.starts_with(&it.source) => (&[][..], self.image(address, it)?),
                 None => return None,
             };
-            let part = added.place_at(source)?;
-            let is_edit_inside = address.len() > it.source.len() || part.fields.atoms.is_empty();
-            let has_followed = !part.is_bottom() && (it.has_vacated || overlaps(&it.carried, &part.dots()));
-            let relocation = || Relocation { source: source.to_vec(), target, renaming: self.renaming(it) };
-            (is_edit_inside && has_followed).then(relocation)
+            let [added, removed] = step.each_ref().map(|part| part.place_at(source).unwrap_or(&nothing));
+            let is_around = address.len() <= it.source.len();
+            if is_around && !added.fields.atoms.is_empty() {
+                return None;
+            }
+            let is_removal = is_around && overlaps(&it.carried, &removed.atom_dots());
+            let has_followed = !added.is_bottom() && (it.has_vacated || overlaps(&it.carried, &added.dots()));
+            let relocation = || Relocation { source: source.to_vec(), target, renaming: self.renaming(it), is_removal };
+            (is_removal || has_followed).then(relocation)
         })
     }
 

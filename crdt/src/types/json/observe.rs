@@ -25,6 +25,8 @@ pub(super) struct Observer<'o, A: Actor> {
 }
 
 const MOVES: [Kind; 2] = [Kind::Moved, Kind::Followed];
+const OBSERVED: [Kind; 7] =
+    [Kind::Moved, Kind::Followed, Kind::Arrived, Kind::Kept, Kind::Guessed, Kind::Replaced, Kind::Spared];
 
 impl<'o, A: Actor> Observer<'o, A> {
     pub(super) fn run(state: &'o Json<A>, delta: &'o Json<A>, merge: &'o Merge<'o, A>, findings: &'o mut Findings<A>) {
@@ -86,8 +88,7 @@ impl<'o, A: Actor> Observer<'o, A> {
     /// Looks at the notes that are new here.
     fn their_notes(&mut self, ours: &Json<A>, theirs: &Json<A>, is_away: bool) {
         let own = self.merge.own;
-        let notes =
-            theirs.notes(&[Kind::Moved, Kind::Followed, Kind::Arrived, Kind::Kept, Kind::Guessed, Kind::Replaced]);
+        let notes = theirs.notes(&OBSERVED);
         let news = Vec::from_iter(notes.into_iter().filter(|(dot, _)| !own.contains(dot)));
         let live = OnceCell::new();
         let live = || live.get_or_init(|| ours.cargo());
@@ -112,6 +113,7 @@ impl<'o, A: Actor> Observer<'o, A> {
                     }
                 }
                 Kind::Kept if dead(&note.other).is_empty() => self.note_unless_moved(dead(&note.dots)),
+                Kind::Spared => self.note_removed(&note.dots.intersection(self.carried(0))),
                 Kind::Arrived if ours.shows() => self.findings.displaced.push((note.id.clone(), live().clone())),
                 Kind::Guessed if ours.shows() && !is_away && is_listed => {
                     let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
@@ -177,7 +179,13 @@ impl<'o, A: Actor> Observer<'o, A> {
         let (Some(Link::Item(id)), Some(list)) = (self.address.last(), array.fields.array.store()) else { return };
         let is_removed = |dot| self.merge.theirs.contains(dot) && self.merge.gone().contains(dot);
         if element.shows() && list.presence_of(id).all(is_removed) {
-            let edits = element.edits_among(&element.dots().minus(self.merge.gone()));
+            let mut edits = element.edits_among(&element.dots().minus(self.merge.gone()));
+            // The edits in an element that was removed before are no part of the value.
+            element.each_place(&mut |_, place, is_removed| {
+                if is_removed {
+                    edits = edits.minus(&place.dots());
+                }
+            });
             if !edits.is_empty() && !element.dots().intersection(self.merge.gone()).is_empty() {
                 self.list(element, None, edits);
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use causal::{Actor, CausalContext, Hlc};
 
 use crate::kernel::renaming::{Renaming, old_side, push_pair};
-use crate::kernel::repair::Link;
+use crate::kernel::repair::{Address, Link};
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::json::Json;
@@ -44,7 +44,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let (renaming, mut pairs) = (Renaming::new(&note.pairs, Some((derivation, note.key))), Vec::new());
             let counted = note.dots.intersection(&following);
             (restored, reverted) = (restored.minus(&counted), reverted.minus(&renaming.dots(&counted)));
-            for dot in note.dots.minus(&counted).dots() {
+            // What the edit itself wrote before the move has no way back.
+            for dot in note.dots.minus(&counted).intersection(&removed.dots()).dots() {
                 match Some(renames.latest(&renaming.dot(&dot))).filter(|copy| live.contains(copy)) {
                     Some(copy) => pairs.push((copy, dot)),
                     None => restored = restored.minus(&[dot].into_iter().collect()),
@@ -93,30 +94,63 @@ impl<A: Actor> Edit<'_, Json<A>> {
             return Json::revert_place(self, step, renames);
         };
         let mut has_moved = false;
-        step[0].each_place(&mut |address, _, _| {
-            has_moved |= base.place_at(address).is_some_and(|it| it.note_kinds().any(|(_, kind)| kind == Kind::Moved));
-        });
+        for part in step {
+            part.each_place(&mut |address, _, _| {
+                has_moved |= base.place_at(address).is_some_and(|it| it.note_kinds().any(|it| it.1 == Kind::Moved));
+            });
+        }
         if !has_moved {
             return Json::revert_place(self, step, renames);
         }
         let (seen, nothing) = (CausalContext::new(), Json::default());
         let moves = Moves::of(base, &seen, derivation);
-        let mut waiting = vec![(Vec::new(), step.map(Json::clone), 0)];
-        while let Some((address, parts, count)) = waiting.pop() {
-            let next = moves.next_of(&address, &parts[0], self.actor()).filter(|_| count < MAX_MOVES);
+        let mut waiting = vec![Part { address: Vec::new(), step: step.map(Json::clone), moves: 0, is_removal: false }];
+        while let Some(part) = waiting.pop() {
+            let next = moves.next_of(&part.address, &part.step, self.actor()).filter(|_| part.moves < MAX_MOVES);
             let Some(next) = next else {
-                self.at_address(&address, &mut |place| Json::revert_place(place, parts.each_ref(), renames))?;
+                self.revert_part(&part, renames)?;
                 continue;
             };
-            let moved = parts.each_ref().map(|part| part.place_at(&next.source).unwrap_or(&nothing));
+            let moved = part.step.each_ref().map(|it| it.place_at(&next.source).unwrap_or(&nothing));
             let mut moved_dots = held(moved[0]);
             moved_dots.union(&held(moved[1]));
             let renaming = next.renaming.with_anchors(moved_dots.clone());
-            waiting.push((next.target, moved.map(|part| part.renamed(&renaming).unwrap_or_default()), count + 1));
-            waiting.push((address, parts.each_ref().map(|part| part.part(&held(part).minus(&moved_dots))), count));
+            let step = moved.map(|it| it.renamed(&renaming).unwrap_or_default());
+            waiting.push(Part { address: next.target, step, moves: part.moves + 1, is_removal: next.is_removal });
+            if next.is_removal {
+                moved_dots.union(&part.step[1].element_dots(&next.source));
+            }
+            let step = part.step.each_ref().map(|it| it.part(&held(it).minus(&moved_dots)));
+            waiting.push(Part { step, is_removal: part.is_removal && !next.source.is_empty(), ..part });
         }
         Ok(())
     }
+
+    fn revert_part(&mut self, part: &Part<A>, renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        // A value that was removed while it moved has kept its contents, as a conflict.
+        let spared = self.base.and_then(|root| root.place_at(&part.address)).filter(|it| part.is_removal && it.shows());
+        self.at_address(&part.address, &mut |place| match spared {
+            Some(spared) => place.confirm(spared),
+            None => Json::revert_place(place, part.step.each_ref(), renames),
+        })?;
+        let ([array @ .., Link::Item(id)], true) = (&part.address[..], part.is_removal) else { return Ok(()) };
+        let element = self.base.and_then(|root| root.place_at(array)?.place(&Link::Item(id.clone())));
+        if element.is_some_and(|(_, is_removed)| !is_removed) {
+            return Ok(());
+        }
+        self.at_address(array, &mut |array| array.list().restore_item(id))
+    }
+}
+
+/// A part of an edit, under the names that it has at the place to which it has moved.
+struct Part<A: Actor> {
+    address: Address<A>,
+    /// What the edit has added and removed there.
+    step: [Json<A>; 2],
+    /// The number of moves that it has gone through.
+    moves: usize,
+    /// Whether the edit has removed the whole value.
+    is_removal: bool,
 }
 
 impl<A: Actor> Json<A> {

@@ -4,6 +4,7 @@
 //! differs, and a [note](super::notes) says which. Of two sets that replace one character, one stays and the other is a conflict.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
@@ -146,6 +147,14 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 *all = all.minus(&note.dots).minus(&note.other);
             }
         }
+        // The sets of others keep the words that they have replaced while those were removed.
+        if added.note_kinds().next().is_none() && !removed.fields.text.is_bottom() {
+            let sets = self.base.map(|base| base.notes(&[Kind::Replaced])).unwrap_or_default();
+            for (_, note) in sets.iter().filter(|(_, note)| note.at != UNDONE) {
+                let all = restored.get_or_insert_with(|| removed.fields.text.dots());
+                *all = all.minus(&note.dots);
+            }
+        }
         let part = restored.map(|dots| removed.fields.text.part(&dots));
         let step = [&added.fields.text, part.as_ref().unwrap_or(&removed.fields.text)];
         DotStore::revert(&mut self.fields().field(|it| &it.text, |it| &mut it.text), step, renames)?;
@@ -194,7 +203,14 @@ struct Overlap<'j, A: Actor> {
 
 impl<'j, A: Actor> Overlap<'j, A> {
     fn in_text(place: &'j Json<A>) -> Option<Self> {
-        let notes = place.notes(&[Kind::Replaced]);
+        let mut notes = place.notes(&[Kind::Replaced]);
+        // An undo writes a set's note again, with more characters. That may follow a move before the removal of the old one.
+        let mut latest = BTreeMap::<Dot<A>, u64>::new();
+        for (_, note) in &notes {
+            let len = latest.entry(note.id.clone()).or_default();
+            *len = note.other.len().max(*len);
+        }
+        notes.retain(|(_, note)| note.other.len() == latest[&note.id]);
         // The set that has replaced more wins, because the text lacks all that either has replaced.
         let rank = |(at, (_, note)): (usize, &(_, Note<A>))| {
             (Reverse((note.at != UNDONE, note.dots.len(), note.at, note.key)), at)

@@ -206,6 +206,8 @@ pub(crate) struct Model {
     rewritten: BTreeSet<String>,
     /// The records among the values of resolved conflicts. Two of them may have become one.
     chosen: BTreeSet<u32>,
+    /// The removed records that were restored. They come back with all that concurrent sets have written in them.
+    restored: BTreeSet<u32>,
     resolved: BTreeSet<String>,
     /// Everything that has happened, for a report.
     log: Vec<String>,
@@ -225,9 +227,9 @@ impl Model {
         for id in 3..6 {
             records.extend([format!("r{id}"), format!("t{id}"), format!("t{}", id + 3)].map(|it| (it, id)));
         }
-        let (replaced, rewritten, chosen, resolved) = Default::default();
+        let (replaced, rewritten, chosen, restored, resolved) = Default::default();
         let (random, log) = (fastrand::Rng::with_seed(seed), vec![format!("seed {seed}, {edits:?}")]);
-        Self { random, edits, next: 10, bits: 0, records, replaced, rewritten, chosen, resolved, log }
+        Self { random, edits, next: 10, bits: 0, records, replaced, rewritten, chosen, restored, resolved, log }
     }
 
     fn token(&mut self, record: u32) -> String {
@@ -398,6 +400,12 @@ impl Model {
         view.conflicts.iter().any(|(_, place, values)| !values[0].is_null() && path.starts_with(place))
     }
 
+    /// Returns the tokens that show at places without a conflict.
+    fn unlisted(view: &View) -> BTreeSet<String> {
+        let all = tokens(&view.value, &Vec::new()).into_iter();
+        all.filter(|(_, path)| !Self::is_listed(view, path)).map(|(token, _)| token).collect()
+    }
+
     fn edit<W: World>(&mut self, world: &mut W, writer: usize) {
         let (before, is_backend) = (world.read(writer), writer >= W::WRITERS - W::BACKENDS);
         let Some((step, removes)) = self.choose(&before, writer, is_backend) else { return };
@@ -409,7 +417,7 @@ impl Model {
         if removes {
             self.replaced.extend(old.difference(&new).chain(was.difference(&is)).cloned());
         }
-        if let Step::Resolve(id, _) = &step {
+        if let Step::Resolve(id, choice) = &step {
             let (_, path, values) = before.conflicts.iter().find(|(other, ..)| other == id).unwrap();
             let listed: Vec<String> = values.iter().flat_map(|it| tokens(it, path)).map(|(token, _)| token).collect();
             let is_name = path.last() == Some(&"name".segment());
@@ -419,11 +427,21 @@ impl Model {
             self.chosen.extend(records);
             let ids = values.iter().filter_map(Value::as_u64).filter(|_| path.last() == Some(&"id".segment()));
             self.chosen.extend(ids.map(|id| id as u32));
+            if *choice > 0 && values[0].is_null() {
+                self.restored.extend(listed.iter().filter_map(|it| self.records.get(it)));
+            }
+            // Another conflict may list them too, and another writer may resolve that.
+            self.replaced.extend(listed.iter().filter(|it| !is.contains(*it)).cloned());
             self.rewritten.extend(listed);
             self.require(after.conflicts.iter().all(|(other, ..)| other != id), || "not resolved".into(), &after);
             self.resolved.insert(id.clone());
         } else if let Step::Undo = step {
             self.rewritten.extend(new.difference(&old).chain(is.difference(&was)).cloned());
+        }
+        // What shows only as a conflict becomes a value again if an edit takes it out of that.
+        if let Step::Undo | Step::Move(..) = step {
+            let [was, is] = [&before, &after].map(Self::unlisted);
+            self.rewritten.extend(is.difference(&was).filter(|it| self.replaced.contains(*it)).cloned());
         }
         self.check(&after, &old);
     }
@@ -457,7 +475,8 @@ impl Model {
             let view = world.read(writer);
             self.check(&view, &written);
             for (token, path) in tokens(&view.value, &Vec::new()) {
-                let is_back = self.replaced.contains(&token) && !self.rewritten.contains(&token);
+                let is_restored = self.records.get(&token).is_some_and(|it| self.restored.contains(it));
+                let is_back = self.replaced.contains(&token) && !self.rewritten.contains(&token) && !is_restored;
                 self.require(!is_back || Self::is_listed(&view, &path), || format!("{token} has come back"), &view);
             }
             self.require(view.conflicts.len() == backend.conflicts.len(), || format!("{backend:?} differs"), &view);
