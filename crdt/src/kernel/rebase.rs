@@ -1,6 +1,6 @@
 //! [`Rebase`], the plan by which a replica writes its edits again on top of another state.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use causal::{Actor, CausalContext, Dot, DotFun, Run};
@@ -20,12 +20,14 @@ pub(crate) struct Rebase<A> {
     pub(crate) totals: BTreeMap<Dot<A>, Mark>,
     /// The dots that the replica has replaced, and that must stay in the other state.
     pub(crate) kept: RefCell<CausalContext<A>>,
+    /// Whether the current place is in one that a value has moved to or from. Edits that follow it need its tombstones.
+    pub(crate) keeps_tombstones: Cell<bool>,
 }
 
 impl<A: Actor> Rebase<A> {
     pub(crate) fn new(actor: A, news: &CausalContext<A>, shared: CausalContext<A>) -> Self {
-        let mut rebase =
-            Self { actor, runs: BTreeMap::new(), len: 0, shared, totals: BTreeMap::new(), kept: RefCell::default() };
+        let (runs, totals, kept, keeps_tombstones) = Default::default();
+        let mut rebase = Self { actor, runs, len: 0, shared, totals, kept, keeps_tombstones };
         for (actor, run) in news.runs() {
             let len = run.last - run.first + 1;
             rebase.runs.insert(Dot::new(actor.clone(), run.first), (len, rebase.len + 1));

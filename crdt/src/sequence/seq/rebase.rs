@@ -26,7 +26,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
             })
         {
             if let Some(new) = rebase.new_name(&dot) {
-                news.extend(value.map(|value| (new, renamed(value))));
+                news.extend((value.is_some() || rebase.keeps_tombstones.get()).then(|| (new, value.map(&renamed))));
             } else if let Some(anchor) = theirs.value_of(&dot).map(|_| dot).or_else(|| moved_to(value?)) {
                 delta.fill_gap(theirs, left.replace(anchor), std::mem::take(&mut news));
             }
@@ -36,7 +36,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     }
 
     /// Adds elements after one of `theirs`, with the anchors that they would have got if inserted in the order of their dots.
-    fn fill_gap(&mut self, theirs: &Self, left: Option<Dot<A>>, news: Vec<(Dot<A>, T)>) {
+    fn fill_gap(&mut self, theirs: &Self, left: Option<Dot<A>>, news: Vec<(Dot<A>, Option<T>)>) {
         if news.is_empty() {
             return;
         }
@@ -51,7 +51,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         for at in by_age {
             let left = placed.range(..at).next_back().map(|before| ids[*before]).or(left);
             let right = placed.range(at..).next().map(|after| ids[*after]).or(right);
-            self.order.keep(Span::new(ids[at], 1, [left, right], [news[at].1.clone()].into()));
+            self.order.keep(Span::new(ids[at], 1, [left, right], news[at].1.iter().cloned().collect()));
             placed.insert(at);
         }
     }

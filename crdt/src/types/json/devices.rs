@@ -40,7 +40,9 @@ impl<A: Actor> Json<A> {
             }
             delta
         });
-        Self::of(Fields {
+        let is_in_move = rebase.keeps_tombstones.get();
+        rebase.keeps_tombstones.set(is_in_move || self.note_kinds().any(|(_, kind)| kind.stays()));
+        let delta = Self::of(Fields {
             atoms,
             increments,
             text: Boxed::rebased(both.map(|it| &it.text), |ours, theirs| {
@@ -52,7 +54,9 @@ impl<A: Actor> Json<A> {
             object: Boxed::rebased(both.map(|it| &it.object), |ours, theirs| {
                 ours.rebased(theirs, String::clone, inner)
             }),
-        })
+        });
+        rebase.keeps_tombstones.set(is_in_move);
+        delta
     }
 }
 

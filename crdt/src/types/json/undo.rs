@@ -76,10 +76,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 debug_assert!(renaming.listed(tally).is_none(), "a tally has a derived name");
                 renames.add(run.clone(), 1, there_and_back.dot(run));
             }
-            back.other.extend(copies.iter().filter(|(_, old)| ids.contains(old)).map(|(copy, _)| copy.clone()));
             let copies = copies.into_iter().filter(|(_, old)| !ids.contains(old));
             let copies = crate::btree::collect(copies.map(|(copy, old)| (copy, names.latest(&old))));
             let rest = old_side(&inverse).minus(&copies.keys().cloned().collect());
+            back.other = rest.intersection(&renaming.dots(&forth.dots));
             back.pairs = Renaming::new(&inverse, None).pairs(&rest);
             copies.into_iter().for_each(|(copy, new)| push_pair(&mut back.pairs, copy, 1, new));
             self.at_address(target, &mut |place| place.put_note(&back))?;
