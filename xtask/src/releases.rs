@@ -12,7 +12,7 @@ pub(crate) struct Release {
 }
 
 /// Release 0.3.0.
-pub(crate) const LAST: Release = Release { commit: "f53710d", devices: &["device", "typed_device"] };
+pub(crate) const LAST: Release = Release { commit: "f53710d", devices: &["device", "typed_device", "stuck_device"] };
 /// Releases 0.1.0 and 0.2.0.
 pub(crate) const OLDER: [Release; 2] =
     [Release { commit: "617f1f0", devices: &[] }, Release { commit: "9bbccc8", devices: &["device"] }];
@@ -26,7 +26,8 @@ pub(crate) fn folder() -> PathBuf {
 pub(crate) fn build(release: &Release) -> Outcome {
     let commit = release.commit;
     let program = format!("dotted-{commit}");
-    if folder().join(&program).exists() {
+    let is_built = |name: &&str| folder().join(format!("{name}-{commit}")).exists();
+    if ["dotted"].iter().chain(release.devices).all(is_built) {
         return Ok(());
     }
     let source = folder().join(format!("source-{commit}"));

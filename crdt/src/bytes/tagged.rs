@@ -95,11 +95,14 @@ where
     T::read_tagged(&mut StoreReader { kind: if is_delta { super::FRAGMENT } else { from.kind }, ..from }).ok()
 }
 
+/// The name of a field, and the hash of its type.
+type TypedField = (String, [u8; 3]);
+
 /// The derived structs that a writer has met.
 #[derive(Debug, Default)]
 pub(crate) struct Structs {
     /// The title of each, and its fields with the hashes of their types.
-    pub(crate) fields: Vec<(&'static str, Vec<(String, [u8; 3])>)>,
+    pub(crate) fields: Vec<(&'static str, Vec<TypedField>)>,
     /// The title of a struct, one of its fields, and the title of a struct in that.
     pub(crate) places: Vec<(&'static str, String, &'static str)>,
     /// The title of the one that is being written.

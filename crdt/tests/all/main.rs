@@ -16,6 +16,7 @@ mod stored;
 mod string_rules;
 mod tree;
 mod tutorial;
+mod versions;
 
 use causal::Minter;
 use crdt::laws::Site;

@@ -302,7 +302,7 @@ fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
     assert!(std::iter::from_fn(|| socket.read().ok()).count() < 50);
 }
 
-fn in_package(program: &str) -> Command {
+pub(crate) fn in_package(program: &str) -> Command {
     let mut command = Command::new("timeout");
     command.args(["300", program]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../js"));
     command

@@ -68,6 +68,7 @@ mod reply_modes;
 #[path = "../support/resp_client.rs"]
 mod resp_client;
 mod revocation;
+mod rust_apps;
 mod scripts;
 mod sessions;
 mod shared_cluster;

@@ -3,7 +3,7 @@
 use client::{Client, DeviceError, OpenError, Options, ProblemKind, Status, TypedDocument, json};
 use crdt::prelude::*;
 
-use crate::device_sync::{HTTP, TIMEOUT, until, until_failed, url};
+use crate::device_sync::{HTTP, TIMEOUT, in_package, until, until_failed, url};
 use crate::support::{chained_nodes, dotted, in_memory, stdout_of};
 
 #[derive(Clone, Debug, Default, PartialEq, Crdt)]
@@ -84,7 +84,10 @@ fn typed_document_stays_typed_through_copies_dumps_compaction_and_a_backup() {
         until(|| titles(&copy) == ["milk"]);
         set_title(&copy, key);
         copy.wait_synced(TIMEOUT).unwrap();
-        assert_eq!(restored.client().run(&format!("JSON.GET {key}")), json!({"shop": {"title": key}}).to_string());
+        assert_eq!(
+            restored.client().run(&format!("JSON.GET {key}")),
+            json!({"shop": {"done": false, "title": key}}).to_string()
+        );
     }
 }
 
@@ -103,7 +106,9 @@ fn collection_lists_typed_documents_and_a_token_limits_them() {
     let (writer, reader) = (device("writer", "--write"), device("reader", "--read"));
     let (todos, all) = (writer.open::<Todos>("t:typed").unwrap(), reader.collection("t:").unwrap());
     set_title(&todos, "milk");
-    until(|| all.get("t:typed").unwrap() == Some(json!({"shop": {"title": "milk"}})) && all.keys().len() == 2);
+    until(|| {
+        all.get("t:typed").unwrap() == Some(json!({"shop": {"done": false, "title": "milk"}})) && all.keys().len() == 2
+    });
     let copy = reader.open::<Todos>("t:typed").unwrap();
     assert_eq!(titles(&copy), ["milk"]);
     set_title(&copy, "forged");
@@ -124,6 +129,22 @@ fn collection_lists_typed_documents_and_a_token_limits_them() {
     fresh.collection("t:").unwrap().delete("t:other").unwrap();
     fresh.set_online(true);
     until(|| all.keys() == ["t:json"]);
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`"]
+fn the_npm_package_reads_and_follows_a_typed_document() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let client = Client::open(data.path(), Options::new([url(&node)])).unwrap();
+    let todos = client.open::<Todos>("todo").unwrap();
+    set_title(&todos, "milk");
+    todos.wait_synced(TIMEOUT).unwrap();
+    let mut reader = in_package("node");
+    reader.args(["--test", "test/typed.js"]).env("DOTTED_SYNC", url(&node));
+    let reader = std::thread::spawn(move || stdout_of(&reader.output().unwrap()));
+    until(|| !todos.peers().is_empty() || reader.is_finished());
+    set_title(&todos, "tea");
+    reader.join().unwrap();
 }
 
 #[test]

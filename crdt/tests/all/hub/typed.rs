@@ -83,19 +83,6 @@ fn edit_board(board: &mut Edit<'_, Board>, random: &mut Rng) -> Result<(), EditE
     }
 }
 
-/// Drops the members that a node does not show, because they have no dots.
-fn without_empty(value: Value) -> Value {
-    let is_empty = |it: &Value| [json!(null), json!(false), json!(""), json!([]), json!({})].contains(it);
-    match value {
-        Value::Array(all) => all.into_iter().map(without_empty).collect(),
-        Value::Object(all) => {
-            let members = all.into_iter().map(|(key, it)| (key, without_empty(it)));
-            Value::Object(members.filter(|(_, it)| !is_empty(it)).collect())
-        }
-        other => other,
-    }
-}
-
 fn typed<S: StoreBytes<Actor = ActorId>>(number: u8) -> Device<Memory, Typed<S>> {
     device_as(Memory::default(), number)
 }
@@ -158,7 +145,7 @@ fn devices_converge_through_a_hub_that_restarts_and_compacts_and_it_shows_their_
             assert_eq!((device.status(), json!(**device)), (Status::Synced, json!(*devices[0])), "seed {seed}");
         }
         assert_eq!(devices[0].votes.get(&9).map_or(0, Counter::value), counted, "seed {seed}");
-        assert_eq!(without_empty(node.hub.json().to_value()), without_empty(json!(*devices[0])), "seed {seed}");
+        assert_eq!(node.hub.json().to_value(), json!(*devices[0]), "seed {seed}");
     }
 }
 
@@ -224,7 +211,7 @@ fn device_of_another_kind_or_type_is_refused_and_concurrent_creations_are_all_ke
     device_as::<_, Typed<Counter>>(storage.clone(), 5).edit(|it| it.add(1)).unwrap();
     let mut unaware = device_as::<_, Untyped>(storage, 6);
     emptied.sync(&mut unaware);
-    assert!(is_refused(unaware.status()) && emptied.hub.fields() == Some(Value::Null));
+    assert!(is_refused(unaware.status()) && emptied.hub.fields() == Some(json!(false)));
 
     let mut other_side = Node::default();
     other_side.sync(&mut json);
@@ -249,7 +236,7 @@ fn edit_that_a_node_could_not_read_is_refused_and_the_deepest_other_one_syncs() 
     assert_eq!(refusal, Err(crdt::hub::DeviceError::Edit(crdt::Error::TooDeep)));
     device.edit(|board| board.extra().set(nested(55))).unwrap();
     node.sync(&mut device);
-    assert_eq!((device.status(), node.hub.fields()), (Status::Synced, Some(json!({"extra": nested(55)}))));
+    assert_eq!((device.status(), &node.hub.fields().unwrap()["extra"]), (Status::Synced, &nested(55)));
 }
 
 #[derive(Clone, Debug, PartialEq)]

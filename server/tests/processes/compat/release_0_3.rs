@@ -2,16 +2,19 @@
 //!
 //! `tests/released/f53710d.tar.gz` is what [`write_all`] left when that commit's programs ran it.
 
+#[path = "../../released/stuck_device.rs"]
+mod stuck_device;
 #[path = "../../released/typed_device.rs"]
 mod typed_device;
 
 use std::path::Path;
 use std::process::Command;
 
-use client::json;
+use client::{Client, Options, json};
 
+use self::stuck_device::{Ticket, TicketFields as _};
 use super::{Release, current, extract, keep_data, release_0_2, serve};
-use crate::device_sync::{HTTP, url};
+use crate::device_sync::{HTTP, TIMEOUT, url};
 use crate::support::{Process, stdout_of};
 
 const RELEASE: Release = Release::V0_3;
@@ -107,4 +110,18 @@ fn keys_that_were_stranded_by_a_restored_node_come_home_after_the_upgrade() {
     a = start(current(), "a", None);
     let _b = start(current(), "copy", Some(&a));
     a.client().until("MGET order:1 order:n", |values| values == "paid\n11");
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn copy_that_the_release_could_no_longer_open_after_a_new_variant_opens_and_syncs() {
+    let data = tempfile::tempdir().unwrap();
+    let node = serve(current(), &data.path().join("node"), &HTTP);
+    stdout_of(&Command::new(RELEASE.program("stuck_device")).arg(data.path()).arg(url(&node)).output().unwrap());
+    let client = Client::open(data.path().join("old"), Options::new([url(&node)])).unwrap();
+    let ticket = client.open::<Ticket<2>>("ticket").unwrap();
+    assert_eq!(ticket.read(|it| (it.priority.value().cloned(), crdt::undecodable(it))), (None, 1));
+    ticket.edit(|it| it.notes().push("!")).unwrap();
+    ticket.wait_synced(TIMEOUT).unwrap();
+    assert_eq!(node.client().run("JSON.GET ticket"), r#"{"notes":"work!","priority":"02"}"#);
 }
