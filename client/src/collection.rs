@@ -138,12 +138,18 @@ impl Collection {
     }
 
     /// Like [`Self::wait_synced`], for async code. It has no timeout of its own.
-    pub async fn synced(&self) {
+    ///
+    /// # Errors
+    /// [`Status::Offline`] once the client is dropped.
+    pub async fn synced(&self) -> Result<(), Status> {
         let mut events = self.events();
         while self.status() != Status::Synced {
-            // The events end only with the collection.
-            events.recv().await;
+            tokio::select! {
+                _ = events.recv() => {}
+                () = self.shared.wake.ended() => return Err(Status::Offline),
+            }
         }
+        Ok(())
     }
 
     /// Returns a stream of all later events.

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
 use crdt::hub::{Content, ProblemKind, Status};
-use crdt::{Directory, OpenError};
+use crdt::{Directory, OpenError, Storage as _};
 use sha2::{Digest as _, Sha256};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::document::{Document, Replica, State};
 use crate::files::Files;
@@ -30,9 +30,16 @@ pub(crate) struct Wake {
     edited: Mutex<BTreeSet<String>>,
     /// The open collections.
     pub(crate) listings: Mutex<Vec<Arc<Listing>>>,
+    /// Whether the client was dropped, so that nothing will sync any more.
+    pub(crate) has_ended: watch::Sender<bool>,
 }
 
 impl Wake {
+    pub(crate) async fn ended(&self) {
+        // The sender outlives this borrow.
+        let _ = self.has_ended.subscribe().wait_for(|has_ended| *has_ended).await;
+    }
+
     pub(crate) fn edited(&self, key: String) {
         lock(&self.edited).insert(key);
         self.signal.notify_one();
@@ -164,13 +171,14 @@ impl Copies {
         C: Content + Send + 'static,
     {
         let mut this = lock(copies);
-        let is_loaded = this.loaded.get(key).is_some_and(|(_, token)| token.strong_count() > 0);
-        if is_loaded || this.elsewhere.contains_key(key) {
-            return Err(io::Error::new(
-                io::ErrorKind::AlreadyExists,
-                format!("the client has a copy of {key:?} already"),
-            )
-            .into());
+        let directory = this.directory.join(name_of(key));
+        let other = match this.elsewhere.get(key) {
+            Some(files) => Some(files.name()),
+            None => directory.join(KEY_FILE).exists().then(|| directory.display().to_string()),
+        };
+        if let Some(other) = other {
+            let why = format!("the client has a copy of {key:?} already, in {other}");
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why).into());
         }
         files.adopt::<C>()?;
         this.elsewhere.insert(key.to_owned(), files);

@@ -38,7 +38,6 @@ pub(crate) struct State {
     /// The name of its subscription on the current connection.
     pub(crate) handle: Option<u16>,
     changes: Receiver<ChangeEvent>,
-    subscribers: Subscribers<Event>,
     status: Status,
     peers: BTreeMap<u64, Peer>,
 }
@@ -67,6 +66,8 @@ pub(crate) struct Replica {
     opened_as: Mutex<(TypeId, Arc<()>)>,
     state: Mutex<State>,
     status_changed: Condvar,
+    /// They are apart, so that subscribing does not wait for an edit.
+    subscribers: Mutex<Subscribers<Event>>,
     /// The number of unsent edits and the status. They are apart, because an edit's closure may call the client.
     progress: watch::Sender<(u64, Status)>,
     wake: Arc<Wake>,
@@ -90,20 +91,14 @@ impl Replica {
         };
         let (changes, status) = (device.subscribe(), device.status());
         let progress = watch::Sender::new((device.unsent(), status.clone()));
-        let state = State {
-            device,
-            handle: None,
-            changes,
-            subscribers: Subscribers::default(),
-            status,
-            peers: BTreeMap::new(),
-        };
+        let state = State { device, handle: None, changes, status, peers: BTreeMap::new() };
         Ok(Self {
             key: key.to_owned(),
             files,
             opened_as: Mutex::new((opened_as, Arc::default())),
             state: Mutex::new(state),
             status_changed: Condvar::new(),
+            subscribers: Mutex::default(),
             progress,
             wake,
             _token: token,
@@ -186,7 +181,7 @@ impl Replica {
                 }
             }
         }
-        events.iter().for_each(|event| state.subscribers.send(event));
+        events.iter().for_each(|event| lock(&self.subscribers).send(event));
         result
     }
 }
@@ -235,7 +230,8 @@ impl<C: Content + 'static> Document<C> {
         self.look(C::to_json)
     }
 
-    /// Reads the document as it is now, or its [conflicts](Json::conflicts). That holds up no edit, sync or other read.
+    /// Reads the document as it is now, or its [conflicts](Json::conflicts). That holds up no edit, sync or other read. It
+    /// waits for an edit or a merge that is under way.
     ///
     /// The first read makes a second copy of the document in memory, which later ones bring up to date. A read that runs at the
     /// same time as another makes one of its own.
@@ -398,22 +394,27 @@ impl<C: Content + 'static> Document<C> {
     /// Returns a channel of all later events. Drop it to unsubscribe.
     #[must_use]
     pub fn subscribe(&self) -> Receiver<Event> {
-        lock(&self.replica.state).subscribers.add_channel()
+        lock(&self.replica.subscribers).add_channel()
     }
 
     /// Like [`Self::wait_synced`], for async code. It has no timeout of its own.
     ///
     /// # Errors
-    /// [`Status::Deleted`].
+    /// [`Status::Deleted`], or [`Status::Offline`] once the client is dropped.
     pub async fn synced(&self) -> Result<(), Status> {
         let mut progress = self.replica.progress.subscribe();
-        let ended = progress.wait_for(|(_, status)| matches!(status, Status::Synced | Status::Deleted)).await;
-        if ended.is_ok_and(|it| it.1 == Status::Synced) { Ok(()) } else { Err(Status::Deleted) }
+        tokio::select! {
+            biased;
+            Ok(ended) = progress.wait_for(|(_, status)| matches!(status, Status::Synced | Status::Deleted)) => {
+                if ended.1 == Status::Synced { Ok(()) } else { Err(Status::Deleted) }
+            }
+            () = self.replica.wake.ended() => Err(Status::Offline),
+        }
     }
 
     /// Returns a stream of all later events.
     #[must_use]
     pub fn events(&self) -> Events<Event> {
-        lock(&self.replica.state).subscribers.add_stream()
+        lock(&self.replica.subscribers).add_stream()
     }
 }

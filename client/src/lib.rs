@@ -37,6 +37,8 @@ use crate::files::Files;
 use crate::transport::unblocked;
 
 fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // An edit whose closure panics changes nothing. While the mutex is poisoned, a wait would end at its first wake-up.
+    mutex.clear_poison();
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -89,14 +91,14 @@ impl TypedDocuments {
     }
 
     /// Like [`Self::open`], with the copy in a storage of the app. Call it at each start: a later client does not know the
-    /// storage, and so uploads nothing from it by itself.
+    /// storage, and so uploads nothing from it by itself. This client keeps the storage until it is dropped.
     ///
     /// If the storage holds a [`Durable<S>`](crdt::Durable), that becomes the copy, and its contents are merged into the key's
     /// document. Replicas that have synced with each other can each do so, and their edits count once. The storage no longer
     /// opens as a `Durable` then.
     ///
     /// # Errors
-    /// Those of [`Self::open`], or if this client has a copy of the key already.
+    /// Those of [`Self::open`], or if this client has a copy of the key already, in its directory or elsewhere.
     pub fn open_in<S>(&self, key: &str, storage: impl Storage + Send + 'static) -> Result<TypedDocument<S>, OpenError>
     where
         S: crdt::StoreBytes<Actor = crdt::ActorId> + Send + 'static,
@@ -234,5 +236,6 @@ impl Drop for Client {
         self.is_online = None;
         // A panic of the thread has been printed.
         let _ = self.thread.take().map(JoinHandle::join);
+        self.shared.wake.has_ended.send_replace(true);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! What a migration writes at one place is a *unit*, such as a register's value or a run of characters. Its dots are a hash of
 //! its path and its contents, under the migration's own actor. So all replicas that write the same give it the same dots, and
-//! it counts once. Different units at one place are *rivals*. Where both would show, as in a text, the larger one stays.
+//! it counts once. Different units at one place are *rivals*. Where both would show, as in a text, the larger one stays, and
+//! the others get a *mark*: a dot that tells their removal from an edit's. If an edit has removed one, all go.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,12 @@ use crate::kernel::twins::held;
 
 /// The counters of units: the upper half of the derived ones, which no copy of a minted dot reaches.
 const FIRST_COUNTER: u64 = FIRST_DERIVED + FIRST_DERIVED / 2;
+/// The number of counters for the units of devices that have never synced. Those of all others follow, and outrank them.
 const COUNTERS: u64 = FIRST_DERIVED / 4;
+
+fn mark_of<A: Actor>(unit: &Dot<A>) -> Dot<A> {
+    Dot::new(unit.actor.clone(), FIRST_DERIVED + 1 + (unit.counter - FIRST_COUNTER))
+}
 
 /// Iterates over the runs of dots that migrations have written. Each of a whole context is one unit.
 pub(crate) fn migrated_runs<A: Actor>(dots: &CausalContext<A>) -> impl Iterator<Item = (&A, Run)> {
@@ -41,6 +47,7 @@ enum Task<A> {
 #[derive(Debug)]
 struct Naming<A> {
     actor: A,
+    least_counter: u64,
     /// All dots that the delta may be anchored on.
     anchors: CausalContext<A>,
     named: CausalContext<A>,
@@ -53,26 +60,39 @@ struct Rivals<A> {
     units: BTreeMap<Dot<A>, u64>,
     /// The first dots of the units that their type settles itself.
     exempt: BTreeSet<Dot<A>>,
+    seen: CausalContext<A>,
     losers: CausalContext<A>,
+    marks: CausalContext<A>,
 }
 
 impl<A: ActorBytes> Units<A> {
     /// Returns the names of the dots that a migration has drafted under its actor.
-    pub(crate) fn names<S: StoreBytes<Actor = A>>(delta: &S, actor: A, anchors: CausalContext<A>) -> Pairs<A> {
-        let naming = Naming { actor, anchors, named: CausalContext::new(), names: Vec::new() };
+    pub(crate) fn names<S: StoreBytes<Actor = A>>(
+        delta: &S,
+        actor: A,
+        anchors: CausalContext<A>,
+        is_newcomer: bool,
+    ) -> Pairs<A> {
+        let least_counter = if is_newcomer { FIRST_COUNTER } else { FIRST_COUNTER + COUNTERS };
+        let naming = Naming { actor, least_counter, anchors, named: CausalContext::new(), names: Vec::new() };
         let mut walk = Self { path: 0, task: Task::Name(naming) };
         delta.each_unit(&mut walk);
         if let Task::Name(naming) = walk.task { naming.names } else { unreachable!("a walk keeps its task") }
     }
 
-    /// Returns the dots of the units that have lost against a rival.
-    pub(crate) fn losers<S: StoreBytes<Actor = A>>(state: &S, seen: &CausalContext<A>) -> CausalContext<A> {
+    /// Returns the dots of the units that have lost against a rival, and their marks.
+    pub(crate) fn losers<S: StoreBytes<Actor = A>>(state: &S, seen: &CausalContext<A>) -> [CausalContext<A>; 2] {
         let units = migrated_runs(seen).map(|(actor, run)| (Dot::new(actor.clone(), run.first), run.last));
         let units = crate::btree::collect(units);
-        let rivals = Rivals { units, exempt: BTreeSet::new(), losers: CausalContext::new() };
+        let (exempt, losers, marks) = Default::default();
+        let rivals = Rivals { units, exempt, seen: seen.clone(), losers, marks };
         let mut walk = Self { path: 0, task: Task::FindRivals(rivals) };
         state.each_unit(&mut walk);
-        if let Task::FindRivals(rivals) = walk.task { rivals.losers } else { unreachable!("a walk keeps its task") }
+        if let Task::FindRivals(rivals) = walk.task {
+            [rivals.losers, rivals.marks]
+        } else {
+            unreachable!("a walk keeps its task")
+        }
     }
 
     /// Visits a field, an entry or an element.
@@ -126,7 +146,7 @@ impl<A: ActorBytes> Naming<A> {
         let renaming = Renaming::new(&numbered_from(FIRST_COUNTER), None).with_anchors(self.anchors.clone());
         let contents = store.part(&own).renamed(&renaming).unwrap_or_default();
         let hash = xxh3_64_with_seed(&StoreWriter::record(|to| contents.write(to)), path);
-        self.names.extend(numbered_from(FIRST_COUNTER + hash % COUNTERS));
+        self.names.extend(numbered_from(self.least_counter + hash % COUNTERS));
         self.named.union(&own);
     }
 }
@@ -149,10 +169,16 @@ impl<A: Actor> Rivals<A> {
         // The reset of a counter is no rival. A unit that has been removed since still wins.
         let is_bookkeeping = |part: S| !part.dots().is_empty() && !part.holds_values();
         units.retain(|first, unit| !self.exempt.contains(first) && !is_bookkeeping(store.part(unit)));
-        for (first, unit) in &units {
-            let is_greater = |(other, dots): (&Dot<A>, &CausalContext<A>)| (dots.len(), other) > (unit.len(), first);
-            if units.iter().filter(|(other, _)| other.actor == first.actor).any(is_greater) {
+        let is_live = |unit: &CausalContext<A>| !store.part(unit).dots().is_empty();
+        let rank = |first: &Dot<A>, unit: &CausalContext<A>| {
+            let was_replaced = !is_live(unit) && !self.seen.contains(&mark_of(first));
+            (first.counter >= FIRST_COUNTER + COUNTERS, was_replaced, unit.len(), first.clone())
+        };
+        for (first, unit) in units.iter().filter(|(_, unit)| is_live(unit)) {
+            let mut rivals = units.iter().filter(|(other, _)| other.actor == first.actor);
+            if rivals.any(|(other, dots)| rank(other, dots) > rank(first, unit)) {
                 self.losers.union(unit);
+                self.marks.insert(mark_of(first));
             }
         }
     }

@@ -22,9 +22,12 @@ where
     /// Runs a migration, unless one with this name has changed the object, here or at another replica. Returns whether it has
     /// changed anything now. Call it at each start. `change` gets the object as it is, and an edit of it.
     ///
+    /// It does not run on an object that has only defaults.
+    ///
     /// Replicas that run it concurrently have one effect: what they write equally at a place counts once. If they have read
     /// different values, a register or a JSON value has both results as concurrent writes. Of two results in a text, list or
-    /// counter, the one with more elements stays. So keep the old field for as long as replicas of the old version may edit it.
+    /// counter, the one with more elements stays, unless an edit has replaced the other. So keep the old field for as long as
+    /// replicas of the old version may edit it.
     ///
     /// A migration loses against a concurrent edit, and cannot be undone. It does not cover what an old version writes later:
     /// to migrate each record when it arrives, put the record's key into the name.
@@ -60,6 +63,19 @@ where
         name: &str,
         change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
+        self.migrate_as(name, false, change)
+    }
+
+    /// Like [`Self::migrate`]. A newcomer has not seen the document yet, so its results lose against all others.
+    pub(crate) fn migrate_as<E: From<Error<A>>>(
+        &mut self,
+        name: &str,
+        is_newcomer: bool,
+        change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        if self.state().context().is_empty() {
+            return Ok(false);
+        }
         let id = ActorId(xxh3_64(format!("migration {name}").as_bytes()));
         let marker = Dot::new(A::from(id), FIRST_DERIVED);
         if self.state().context().contains(&marker) {
@@ -78,7 +94,7 @@ where
         if session.context.is_empty() {
             return Ok(false);
         }
-        let delta = self.named(&touched, &session.context, id, marker)?;
+        let delta = self.named((&touched, &session.context), id, marker, is_newcomer)?;
         let wall_ms = self.wall_ms();
         self.commit(delta, true, wall_ms)?;
         Ok(true)
@@ -87,16 +103,16 @@ where
     /// Returns the delta of a migration under the dots that every replica gives it.
     fn named(
         &self,
-        touched: &S,
-        context: &CausalContext<A>,
+        (touched, context): (&S, &CausalContext<A>),
         id: ActorId,
         marker: Dot<A>,
+        is_newcomer: bool,
     ) -> Result<Delta<S>, Error<A>> {
         let mut anchors = self.state().context().clone();
         self.defaults.iter().for_each(|defaults| anchors.union(defaults.pending.context()));
         let removed = self.part(&context.intersection(&anchors));
         anchors.union(context);
-        let names = Units::names(touched, id.into(), anchors.clone());
+        let names = Units::names(touched, id.into(), anchors.clone(), is_newcomer);
         let refusal =
             || Error::Records("a migration cannot write to a store with a hand-written `DotStore`".to_owned());
         let copy = touched.renamed(&Renaming::new(&names, None).with_anchors(anchors)).ok_or_else(refusal)?;
@@ -114,8 +130,11 @@ where
     pub(crate) fn remove_rivals(&mut self) -> Result<(), Error<A>> {
         if self.has_new_units {
             let state = self.state();
-            let losers = state.part(&Units::losers(&**state, state.context()));
-            let delta = draft(self.id, |root| root.erase(&losers))?;
+            let [losers, marks] = Units::losers(&**state, state.context());
+            let delta = draft(self.id, |root| {
+                root.paste(&S::default(), &marks);
+                root.erase(&state.part(&losers))
+            })?;
             let wall_ms = if delta.is_empty() { 0 } else { self.wall_ms() };
             self.commit(delta, false, wall_ms)?;
             self.has_new_units = false;

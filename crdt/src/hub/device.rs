@@ -270,7 +270,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         )
     }
 
-    /// Runs a migration, as [`Durable::migrate`] does.
+    /// Runs a migration, as [`Durable::migrate`] does. The results of a device that has never synced lose against all others.
     ///
     /// # Errors
     /// Those of [`Self::try_edit`].
@@ -279,7 +279,9 @@ impl<T: Storage, C: Content> Device<T, C> {
         name: &str,
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
     ) -> Result<bool, E> {
-        self.editable()?.migrate(name, |old, place| C::edit(place, |value| change(old.value(), value)))
+        let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
+        let is_newcomer = self.note.lives.is_empty() && self.version().actors().all(is_own);
+        self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))
     }
 
     /// Returns a copy of the contents. That costs only the changes since the last one that was [returned](Self::return_mirror).

@@ -88,7 +88,7 @@ async fn documents_collections_tokens_and_transports_share_one_thread_and_surviv
         while all.get_async(&key).await? != Some(json!({"title": "Milk"})) {
             let _: Option<CollectionEvent> = listed.recv().await;
         }
-        all.synced().await;
+        all.synced().await?;
         writer.collection("t:")?.delete_async("t:visits").await?;
         while changes.recv().await != Some(Event::Status(Status::Deleted)) {}
         assert_eq!(copy.synced().await, Err(Status::Deleted));
@@ -156,6 +156,31 @@ fn plain_replicas_that_have_synced_with_each_other_move_into_clients_and_count_o
         until(|| visits.value() == expected && other.value() == expected);
         assert_eq!(node.client().run("JSON.GET visits"), expected.to_string());
     }
+}
+
+#[test]
+fn storage_of_the_app_does_not_hide_a_copy_in_the_clients_directory() {
+    let data = tempfile::tempdir().unwrap();
+    let client = || Client::open(data.path(), Options::new(["ws://127.0.0.1:1/sync"]).offline()).unwrap();
+    client().open::<Visits>("visits").unwrap().edit(|pages| pages.at("index").add(7)).unwrap();
+    let refusal = client().open_in::<Visits>("visits", Memory::default()).unwrap_err().to_string();
+    assert!(refusal.contains("has a copy of \"visits\" already"), "{refusal}");
+}
+
+#[tokio::test]
+async fn waits_outlast_a_panic_in_an_edit_and_end_with_their_client() {
+    let node = Node::builder().start().unwrap();
+    let visits = node.open::<Visits>("visits").unwrap();
+    let panicking = visits.clone();
+    std::thread::spawn(move || panicking.edit::<()>(|_| panic!("the app's own"))).join().unwrap_err();
+    node.set_online(false);
+    until(|| visits.status() == Status::Offline);
+    visits.edit(|pages| pages.at("index").add(1)).unwrap();
+    node.set_online(true);
+    assert_eq!(visits.wait_synced(TIMEOUT), Ok(()));
+    drop(node);
+    visits.edit(|pages| pages.at("index").add(1)).unwrap();
+    assert_eq!(timeout(TIMEOUT, visits.synced()).await, Ok(Err(Status::Offline)));
 }
 
 #[tokio::test]

@@ -136,3 +136,42 @@ fn migration_of_json_counts_once_and_different_results_are_a_conflict() {
         assert_eq!(a.all_conflicts().len(), usize::from(other_tag != "red"), "{:?}", a.all_conflicts());
     }
 }
+
+#[test]
+fn new_device_that_migrates_its_defaults_changes_nothing_for_the_others() {
+    let migrate = |device: &mut Device<Memory, Typed<Trip>>| {
+        device.migrate::<crdt::hub::DeviceError>("heading", |old, trip| Ok(upgrade(old, trip)?)).unwrap()
+    };
+    for has_edit in [false, true] {
+        let (mut random, mut node) = (Rng::with_seed(1), Node::default());
+        let [mut old, mut new] = [(); 2].map(|()| device(&Memory::default(), &mut random));
+        old.edit(begin).unwrap();
+        node.sync(&mut old);
+        migrate(&mut old);
+        new.initialize(|trip| trip.title().set("Trip_with_a_long_default_name")).unwrap();
+        if has_edit {
+            new.edit(|trip| trip.notes().push("offline")).unwrap();
+        }
+        assert_eq!(migrate(&mut new), has_edit);
+        for _ in 0..2 {
+            node.sync(&mut old);
+            node.sync(&mut new);
+        }
+        assert_eq!(
+            [&old, &new].map(|it| (it.heading.to_string(), it.words.len())),
+            [(); 2].map(|()| ("To Porto".into(), 2))
+        );
+    }
+}
+
+#[test]
+fn late_run_on_older_values_does_not_bring_back_a_result_that_an_edit_has_replaced() {
+    let [mut a, mut b] = [(); 2].map(|()| Durable::<Trip, _>::in_memory());
+    a.edit(begin).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    a.edit(|trip| trip.title().set("Porto")).unwrap();
+    assert!(a.migrate("heading", upgrade).unwrap() && b.migrate("heading", upgrade).unwrap());
+    a.edit(|trip| trip.heading().clear().and(trip.heading().push("Braga"))).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    assert_eq!([a.heading.to_string(), b.heading.to_string()], ["Braga", "Braga"]);
+}
