@@ -58,6 +58,8 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     undo: UndoStack<S>,
     /// The group of the next edit.
     group: Option<String>,
+    /// The scope of the next edit, undo or redo.
+    scope: Option<String>,
     subscribers: Subscribers,
     dropped_bytes: usize,
     /// Set if edits are queued like other records.
@@ -161,6 +163,7 @@ where
             options,
             undo,
             group,
+            scope: None,
             subscribers,
             dropped_bytes,
             deferral,
@@ -214,12 +217,12 @@ where
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let (wall_ms, group) = (self.wall_ms(), self.group.take());
+        let (wall_ms, group, scope) = (self.wall_ms(), self.group.take(), self.scope.take());
         let shown = self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref());
         let (delta, result) = self.replica.prepare_on(shown, wall_ms, change)?;
         match (self.commit(delta, true, wall_ms)?, group) {
-            (Some(effect), Some(name)) => self.undo.record_in_group(name, wall_ms, effect),
-            (Some(effect), None) => self.undo.record(None, effect),
+            (Some(effect), Some(name)) => self.undo.record_in_group(name, scope, wall_ms, effect),
+            (Some(effect), None) => self.undo.record(scope, effect),
             (None, _) => {}
         }
         Ok(result)
@@ -240,6 +243,22 @@ where
     /// ```
     pub fn in_group(&mut self, name: &str) -> &mut Self {
         self.group = Some(name.to_owned());
+        self
+    }
+
+    /// Puts the next edit into a scope, such as a field of a form, or limits the next undo or redo to the edits of that scope.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let mut form = Durable::<Map<String, Text>, _>::in_memory();
+    /// form.in_scope("title").edit(|form| form.at("title").push("Trip"))?;
+    /// form.in_scope("body").edit(|form| form.at("body").push("By train"))?;
+    /// form.in_scope("title").undo()?;
+    /// assert_eq!([form.get("title").is_some(), form.get("body").is_some()], [false, true]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn in_scope(&mut self, name: &str) -> &mut Self {
+        self.scope = Some(name.to_owned());
         self
     }
 
@@ -435,12 +454,12 @@ where
     }
 
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
-        let wall_ms = self.wall_ms();
-        let delta = self.undo.prepare(direction, &mut self.replica, wall_ms)?.unwrap_or_default();
+        let (wall_ms, scope) = (self.wall_ms(), self.scope.take());
+        let delta = self.undo.prepare(direction, scope.as_deref(), &mut self.replica, wall_ms)?.unwrap_or_default();
         // The reversal of a move is a move, whose source may hold others' edits.
         self.replica.observe(&delta);
         let effect = self.commit(delta, false, wall_ms)?;
-        let is_done = effect.map(|effect| self.undo.record(Some(direction), effect)).is_some();
+        let is_done = effect.map(|effect| self.undo.record_reversal(direction, effect)).is_some();
         if is_done { self.repair().map(|()| true) } else { Ok(false) }
     }
 

@@ -220,6 +220,14 @@ impl<T: Storage, C: Content> Device<T, C> {
         self
     }
 
+    /// Sets the scope of the next edit, undo or redo, as [`Durable::in_scope`] does.
+    pub fn in_scope(&mut self, name: &str) -> &mut Self {
+        if let Ok(durable) = self.editable() {
+            durable.in_scope(name);
+        }
+        self
+    }
+
     /// Like [`Self::edit`], for a change that may fail with an error of the application.
     ///
     /// # Errors

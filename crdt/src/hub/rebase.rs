@@ -60,7 +60,7 @@ fn delta_of<C: Synced>(change: &Change) -> Delta<C> {
 
 impl<C: Synced> Ours<'_, C> {
     /// Returns the actors whose edits differ from those of the node, each with its first dot that does.
-    fn forks(&self, theirs: &State<C>, version: &Version) -> BTreeMap<ActorId, u64> {
+    pub(super) fn forks(&self, theirs: &State<C>, version: &Version) -> BTreeMap<ActorId, u64> {
         let clashes = first_clashes::<C>(self.state, theirs);
         let mut forks = BTreeMap::new();
         for (actor, _) in self.state.context().iter() {

@@ -25,6 +25,9 @@ pub struct Renames<A> {
     pub(crate) ends_history: bool,
     /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
     pub(crate) is_undo: bool,
+    /// Whether later edits of this replica stay, as if they were another's.
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
+    pub(crate) is_out_of_order: bool,
     /// Whether the place that is being reverted is inside a JSON value.
     #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
     pub(crate) is_in_json: bool,
@@ -104,11 +107,20 @@ pub(crate) enum Direction {
 /// The additions and the removals of an edit.
 type Effect<S> = [S; 2];
 
+/// The edits that one undo reverts.
+#[derive(Clone, Debug)]
+struct Group<S> {
+    scope: Option<String>,
+    edits: Vec<Effect<S>>,
+}
+
 /// The edits that can be undone and redone.
 #[derive(Clone, Debug)]
 pub(crate) struct UndoStack<S: DotStore> {
-    /// By [`Direction`], the latest last. Each step is a group of edits.
-    steps: [VecDeque<Vec<Effect<S>>>; 2],
+    /// By [`Direction`], the latest last.
+    steps: [VecDeque<Group<S>>; 2],
+    /// The index of the step whose reversal was last prepared.
+    prepared: usize,
     renames: Renames<S::Actor>,
     /// The name of the latest step and the time of its last edit, while more can join it.
     open_group: Option<(String, u64)>,
@@ -122,35 +134,38 @@ impl<S: DotStore> UndoStack<S> {
             pending: Vec::new(),
             ends_history: false,
             is_undo: false,
+            is_out_of_order: false,
             is_in_json: false,
         };
-        Self { steps: Default::default(), renames, open_group: None, limit }
+        Self { steps: Default::default(), prepared: 0, renames, open_group: None, limit }
     }
 
     pub(crate) fn len(&self, direction: Direction) -> usize {
         self.steps[direction as usize].len()
     }
 
-    /// Prepares the edit that reverts the latest step. It drops steps that other replicas have overwritten.
+    /// Prepares the edit that reverts the latest step, or the latest of a scope. It drops steps that other replicas have overwritten.
     pub(crate) fn prepare(
         &mut self,
         direction: Direction,
+        scope: Option<&str>,
         replica: &mut Replica<S>,
         wall_ms: u64,
     ) -> Result<Option<Delta<S>>, Error<S::Actor>> {
         let (steps, renames) = (&mut self.steps[direction as usize], &mut self.renames);
         self.open_group = None;
-        while let Some(step) = steps.back() {
+        while let Some(index) = steps.iter().rposition(|step| scope.is_none() || step.scope.as_deref() == scope) {
+            (self.prepared, renames.is_out_of_order) = (index, index + 1 < steps.len());
             renames.pending.clear();
             (renames.ends_history, renames.is_undo) = (false, direction == Direction::Undo);
-            let delta = match step.as_slice() {
+            let delta = match steps[index].edits.as_slice() {
                 [only] => replica.prepare(wall_ms, |edit| S::revert(edit, only.each_ref(), renames))?.0,
                 group => Self::revert_group(group, replica, wall_ms, renames)?,
             };
             if !delta.is_empty() {
                 return Ok(Some(delta));
             }
-            steps.pop_back();
+            steps.remove(index);
         }
         Ok(None)
     }
@@ -174,36 +189,47 @@ impl<S: DotStore> UndoStack<S> {
         })
     }
 
-    /// Records a committed edit, which was prepared here if it has a direction.
-    pub(crate) fn record(&mut self, direction: Option<Direction>, effect: Effect<S>) {
-        if let Some(direction) = direction {
-            self.steps[direction as usize].pop_back();
-            self.steps[direction as usize].retain(|_| !self.renames.ends_history);
-            self.renames.known.extend(self.renames.pending.drain(..));
-        } else {
-            self.steps[Direction::Redo as usize].clear();
-            if self.len(Direction::Undo) == 0 {
-                self.renames.known.clear();
-            }
+    /// Records the committed reversal of the step that was last prepared.
+    pub(crate) fn record_reversal(&mut self, direction: Direction, effect: Effect<S>) {
+        let steps = &mut self.steps[direction as usize];
+        let scope = steps.remove(self.prepared).and_then(|step| step.scope);
+        if self.renames.ends_history {
+            steps.drain(..self.prepared.min(steps.len()));
         }
-        let steps = &mut self.steps[usize::from(direction == Some(Direction::Undo))];
+        self.renames.known.extend(self.renames.pending.drain(..));
+        self.push(if direction == Direction::Undo { Direction::Redo } else { Direction::Undo }, scope, effect);
+    }
+
+    /// Records a committed edit.
+    pub(crate) fn record(&mut self, scope: Option<String>, effect: Effect<S>) {
+        self.steps[Direction::Redo as usize].clear();
+        if self.len(Direction::Undo) == 0 {
+            self.renames.known.clear();
+        }
+        self.push(Direction::Undo, scope, effect);
+    }
+
+    fn push(&mut self, direction: Direction, scope: Option<String>, effect: Effect<S>) {
+        let steps = &mut self.steps[direction as usize];
         // The oldest step gives the new one its memory.
-        let mut step = if steps.len() >= self.limit { steps.pop_front() } else { None }.unwrap_or_default();
-        step.clear();
-        step.shrink_to(1);
-        step.reserve_exact(1);
-        step.push(effect);
-        steps.extend((self.limit > 0).then_some(step));
+        let oldest = if steps.len() >= self.limit { steps.pop_front() } else { None };
+        let mut edits = oldest.map(|step| step.edits).unwrap_or_default();
+        edits.clear();
+        edits.shrink_to(1);
+        edits.reserve_exact(1);
+        edits.push(effect);
+        steps.extend((self.limit > 0).then_some(Group { scope, edits }));
         self.open_group = None;
     }
 
-    /// Records a committed edit as part of the latest step, if that is a recent one of the same name.
-    pub(crate) fn record_in_group(&mut self, name: String, wall_ms: u64, effect: Effect<S>) {
+    /// Records a committed edit as part of the latest step, if that is a recent one of the same name and scope.
+    pub(crate) fn record_in_group(&mut self, name: String, scope: Option<String>, wall_ms: u64, effect: Effect<S>) {
         let is_open = |(open, last_ms): (String, u64)| open == name && wall_ms.abs_diff(last_ms) <= MAX_PAUSE_MS;
         let joins = self.open_group.take().is_some_and(is_open);
-        match self.steps[Direction::Undo as usize].back_mut().filter(|it| joins && it.len() < MAX_GROUP_LEN) {
-            Some(group) => group.push(effect),
-            None => self.record(None, effect),
+        let has_room = |group: &&mut Group<S>| group.scope == scope && group.edits.len() < MAX_GROUP_LEN;
+        match self.steps[Direction::Undo as usize].back_mut().filter(|_| joins).filter(has_room) {
+            Some(group) => group.edits.push(effect),
+            None => self.record(scope, effect),
         }
         self.open_group = Some((name, wall_ms));
     }

@@ -90,7 +90,8 @@ impl<S: Specified> Subject for WithUndo<S> {
                 let direction = if matches!(command, Undoing::Undo) { Direction::Undo } else { Direction::Redo };
                 let steps = self.stack.len(direction);
                 let delta = self.typed.as_replica(|replica| {
-                    let delta = self.stack.prepare(direction, replica, wall_ms).expect("an undo does not fail")?;
+                    let delta =
+                        self.stack.prepare(direction, None, replica, wall_ms).expect("an undo does not fail")?;
                     replica.take(&delta);
                     let lost = before.dots().minus(&replica.dots());
                     let is_own = |dot: Dot<Site>| dot.actor.replica == replica.actor().replica;
@@ -106,7 +107,10 @@ impl<S: Specified> Subject for WithUndo<S> {
             }
         };
         if !delta.is_empty() {
-            self.stack.record(direction, before.effect(&delta));
+            match direction {
+                Some(direction) => self.stack.record_reversal(direction, before.effect(&delta)),
+                None => self.stack.record(None, before.effect(&delta)),
+            }
             self.expected[usize::from(direction == Some(Direction::Undo))].push(before);
             self.expected[Direction::Redo as usize].retain(|_| direction.is_some());
         }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod holders;
 mod tree;
 mod typed;
 

@@ -11,6 +11,7 @@ use crdt::{DotStore as _, Loaded, Storage};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::steps::index;
 use crate::{Outcome, text};
 
 /// The time of the current request, in milliseconds since 1970.
@@ -126,7 +127,7 @@ impl<C: Contents> AnyDocument for Document<C> {
 impl<C: Contents> Document<C> {
     pub(crate) fn open(argument: &Value, bytes: &[u8]) -> Result<Box<dyn AnyDocument>, Box<dyn Error>> {
         let write = Write::default();
-        let mut device = open(argument, bytes, Rc::clone(&write))?;
+        let mut device = open::<C::Content>(argument, bytes, Rc::clone(&write))?;
         device.defer_edits();
         Ok(Box::new(Self { device, write, contents: C::default(), polled: None }))
     }
@@ -138,6 +139,11 @@ impl<C: Contents> Document<C> {
             "poll" => return self.poll(blobs),
             "follow" => return Ok(device.follow(bytes).into()),
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
+            "absorb" => {
+                let parts = bytes.split_at_checked(index(&argument["baseLength"])?).ok_or("the base is too long")?;
+                let [base, other] = [parts.0, parts.1].map(|bytes| open(argument, bytes, Write::default()));
+                device.absorb(&other?, &base?)?;
+            }
             "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),
             "save" => device.save()?,

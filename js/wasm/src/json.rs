@@ -50,6 +50,7 @@ impl Contents for JsonContents {
     ) -> Outcome {
         match operation {
             "edit" => {
+                argument[2].as_str().into_iter().for_each(|scope| _ = device.in_scope(scope));
                 argument[1].as_str().into_iter().for_each(|group| _ = device.in_group(group));
                 // A step that fails the whole edit has a message that names the step.
                 let mut refusal = None;
@@ -69,12 +70,15 @@ impl Contents for JsonContents {
                 return Ok(device.edit(|root| root.resolve(id, choice))?.into());
             }
             "cursor" | "indexOf" => return locate(device, argument, bytes, blobs),
-            "undo" => return Ok(device.undo()?.into()),
-            "redo" => return Ok(device.redo()?.into()),
+            "undo" | "redo" => {
+                argument.as_str().into_iter().for_each(|scope| _ = device.in_scope(scope));
+                return Ok(if operation == "undo" { device.undo() } else { device.redo() }?.into());
+            }
             "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
             "create" => device.create(|root| edit(argument, root))?,
             "isMigrated" => {
                 let mut is_migrated = true;
+                // It also counts as done on a document without edits.
                 device.migrate(text(argument)?, |_, _| {
                     is_migrated = false;
                     Ok::<(), Box<dyn Error>>(())

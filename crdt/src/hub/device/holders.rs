@@ -4,6 +4,7 @@ use crate::hub::content::Content;
 use crate::hub::device::{Device, DeviceError};
 use crate::hub::note::Note;
 use crate::hub::rebase::Ours;
+use crate::kernel::repair::Findings;
 use crate::{Storage, Syncable as _};
 
 impl<T: Storage, C: Content> Device<T, C> {
@@ -73,6 +74,48 @@ impl<T: Storage, C: Content> Device<T, C> {
         self.replace(rebased, (actor, stored.note), false)?;
         *self.durable.findings() = findings;
         Ok(true)
+    }
+
+    /// Takes in a copy that another holder has stored apart, because it could not wait for its turn. `base` is the shared
+    /// storage as that holder last saw it. The subscription and the undo history end. A copy of a document that has been deleted
+    /// since is ignored.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn absorb(&mut self, other: &Self, base: &Self) -> Result<(), DeviceError> {
+        let (ours, theirs) = (&self.note.lives, &other.note.lives);
+        if self.note.is_deleting || (!ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(theirs)) {
+            return Ok(());
+        }
+        let actor = self.durable.new_actor()?;
+        let (mut state, mut version) = (self.durable.state().clone(), self.version().clone());
+        let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
+        let own = history.recent.iter().filter(|change| other.note.secrets.contains_key(&change.actor));
+        let unsent = own.clone().skip(own.count().saturating_sub(other.unsent() as usize));
+        let unsent =
+            unsent.filter(|change| !known.iter().any(|it| it.actor == change.actor && it.head() == change.head()));
+        let replaced = &[C::clone(base.durable.state())];
+        let apart = Ours { state: other.durable.state(), history, unsent: unsent.collect(), replaced };
+        let forks = apart.forks(&state, &version);
+        let (merged, findings) = if forks.is_empty() {
+            let mut findings = Findings::default();
+            findings.observe_state(apart.state, &state);
+            findings.observe_state(&state, apart.state);
+            state.take(&apart.state.to_delta());
+            version.join(&history.version);
+            ((state, version), findings)
+        } else {
+            apart.onto_from(&forks, state, version, actor)
+        };
+        let mut note = self.note.clone();
+        note.secrets.extend(&other.note.secrets);
+        if note.lives.is_empty() {
+            note.lives.clone_from(&other.note.lives);
+        }
+        self.link = None;
+        self.replace(merged, (actor, note), false)?;
+        *self.durable.findings() = findings;
+        Ok(())
     }
 
     /// Takes another holder's note, which may lack the secret of this one's actor.

@@ -509,9 +509,9 @@ impl<'j, A: Actor> Moves<'j, A> {
 
     /// Returns the innermost move by another actor that has taken along some of what an edit has added at an address, or a
     /// value that it has removed. The edit that has written a value itself does not follow it.
-    pub(super) fn next_of(&self, address: &[Link<A>], step: &[Json<A>; 2], own: &A) -> Option<Relocation<A>> {
+    pub(super) fn next_of(&self, address: &[Link<A>], step: &[Json<A>; 2], own: Option<&A>) -> Option<Relocation<A>> {
         let nothing = Json::default();
-        self.all.iter().rev().filter(|it| it.note.id.actor != *own).find_map(|it| {
+        self.all.iter().rev().filter(|it| Some(&it.note.id.actor) != own).find_map(|it| {
             let (source, target) = match it.source.strip_prefix(address) {
                 Some(inner) => (inner, self.destination(it)?.clone()),
                 None if address.starts_with(&it.source) => (&[][..], self.image(address, it)?),

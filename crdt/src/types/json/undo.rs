@@ -106,7 +106,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let moves = Moves::of(base, &seen, derivation);
         let mut waiting = vec![Part { address: Vec::new(), step: step.map(Json::clone), moves: 0, is_removal: false }];
         while let Some(part) = waiting.pop() {
-            let next = moves.next_of(&part.address, &part.step, self.actor()).filter(|_| part.moves < MAX_MOVES);
+            let own = Some(self.actor()).filter(|_| !renames.is_out_of_order);
+            let next = moves.next_of(&part.address, &part.step, own).filter(|_| part.moves < MAX_MOVES);
             let Some(next) = next else {
                 self.revert_part(&part, renames)?;
                 continue;

@@ -248,3 +248,16 @@ fn repair_of_many_records_takes_few_steps() {
         assert_eq!(b.repair(0).unwrap().len(), 1);
     }
 }
+
+#[test]
+fn undo_in_a_scope_follows_a_later_move_and_leaves_the_other_edits() {
+    let [mut a, _] = pair(json!({"todo": [{"id": 7}], "done": []}));
+    a.edit(|doc| doc.at(&path("todo.0.notes"), |notes| notes.set_text("milk"))).unwrap();
+    a.in_scope("notes").edit(|doc| doc.at(&path("todo.0.notes"), |notes| notes.text().push(" and eggs"))).unwrap();
+    a.edit(|doc| doc.move_value(&path("todo.0"), &path("done.0"))).unwrap();
+    set(&mut a, "done.0.owner", "Ann");
+    assert!(a.in_scope("notes").undo().unwrap() && !a.in_scope("notes").undo().unwrap());
+    assert_eq!(a.to_value(), json!({"todo": [], "done": [{"id": 7, "notes": "milk", "owner": "Ann"}]}));
+    assert!(a.in_scope("notes").redo().unwrap());
+    assert_eq!(a.to_value()["done"][0]["notes"], "milk and eggs");
+}
