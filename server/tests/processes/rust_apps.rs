@@ -169,7 +169,8 @@ fn storage_of_the_app_does_not_hide_a_copy_in_the_clients_directory() {
 
 #[tokio::test]
 async fn waits_outlast_a_panic_in_an_edit_and_end_with_their_client() {
-    let node = Node::builder().start().unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::builder().data(data.path()).start().unwrap();
     let visits = node.open::<Visits>("visits").unwrap();
     let panicking = visits.clone();
     std::thread::spawn(move || panicking.edit::<()>(|_| panic!("the app's own"))).join().unwrap_err();
