@@ -141,7 +141,8 @@ impl<C: Synced> Ours<'_, C> {
         theirs.take(&added);
         version.join(&self.history.version.only(|actor| !forks.contains_key(actor)));
         if !added.is_empty() || !gone.is_empty() || !defaults.is_empty() {
-            version.raise(&actor, self.history.next(&actor, 0, added.to_bytes()).head());
+            let change = History::new(version.clone(), Vec::new()).next(&actor, 0, added.to_bytes());
+            version.raise(&actor, change.head());
         }
         findings.rename(&rebase.renaming());
         ((theirs, version), findings)

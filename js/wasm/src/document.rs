@@ -142,7 +142,7 @@ impl<C: Contents> Document<C> {
             "absorb" => {
                 let parts = bytes.split_at_checked(index(&argument["baseLength"])?).ok_or("the base is too long")?;
                 let [base, other] = [parts.0, parts.1].map(|bytes| open(argument, bytes, Write::default()));
-                device.absorb(&other?, &base?)?;
+                device.absorb(other?, &base?)?;
             }
             "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),

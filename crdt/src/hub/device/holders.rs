@@ -1,7 +1,7 @@
 //! Storage that is asynchronous, or shared by several holders such as browser tabs.
 
 use crate::hub::content::Content;
-use crate::hub::device::{Device, DeviceError};
+use crate::hub::device::{Device, DeviceError, lock};
 use crate::hub::note::Note;
 use crate::hub::rebase::Ours;
 use crate::kernel::repair::Findings;
@@ -80,14 +80,18 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// storage as that holder last saw it. The subscription and the undo history end. A copy of a document that has been deleted
     /// since is ignored.
     ///
+    /// If both have edited as one actor, the copy's edits get a new one, which is drawn from its random numbers. Open a later
+    /// copy of the same holder with the same numbers, so that the edits in both count once.
+    ///
     /// # Errors
     /// [`DeviceError`] if the storage fails.
-    pub fn absorb(&mut self, other: &Self, base: &Self) -> Result<(), DeviceError> {
+    pub fn absorb(&mut self, mut other: Self, base: &Self) -> Result<(), DeviceError> {
         let (ours, theirs) = (&self.note.lives, &other.note.lives);
         if self.note.is_deleting || (!ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(theirs)) {
             return Ok(());
         }
-        let actor = self.durable.new_actor()?;
+        let (actor, fork_actor) = (self.durable.new_actor()?, other.durable.new_actor()?);
+        other.note.add_secrets(lock(&other.drawn).drain(..));
         let (mut state, mut version) = (self.durable.state().clone(), self.version().clone());
         let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
         let own = history.recent.iter().filter(|change| other.note.secrets.contains_key(&change.actor));
@@ -105,7 +109,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             version.join(&history.version);
             ((state, version), findings)
         } else {
-            apart.onto_from(&forks, state, version, actor)
+            apart.onto_from(&forks, state, version, fork_actor)
         };
         let mut note = self.note.clone();
         note.secrets.extend(&other.note.secrets);

@@ -25,9 +25,13 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
                 (0..span.len).map(move |at| (self.order.names.dot(span.id.plus(at)), span.values.get(at)))
             })
         {
-            if let Some(new) = rebase.new_name(&dot) {
-                news.extend((value.is_some() || rebase.keeps_tombstones.get()).then(|| (new, value.map(&renamed))));
-            } else if let Some(anchor) = theirs.value_of(&dot).map(|_| dot).or_else(|| moved_to(value?)) {
+            // An earlier rebase with the same names may have brought some of the elements.
+            let new = rebase.new_name(&dot);
+            let name = new.clone().unwrap_or(dot);
+            if new.is_some() && theirs.value_of(&name).is_none() {
+                let is_kept = value.is_some() || rebase.keeps_tombstones.get();
+                news.extend(is_kept.then(|| (name, value.map(&renamed))));
+            } else if let Some(anchor) = theirs.value_of(&name).map(|_| name).or_else(|| moved_to(value?)) {
                 delta.fill_gap(theirs, left.replace(anchor), std::mem::take(&mut news));
             }
         }

@@ -51,17 +51,21 @@ fn each_edit_of_a_copy_that_was_stored_apart_counts_once() {
         for round in 0..4 {
             let [apart_storage, base] = [(); 2].map(|()| copy_of(&storage));
             let mut apart = device_as(Shared(apart_storage.clone()), 2 + round);
-            (0..random.u8(..3)).for_each(|_| edit(&mut apart, &mut count));
-            for _ in 0..random.u8(..4) {
-                if random.bool() { edit(&mut main, &mut count) } else { drop(node.sync(&mut main)) }
+            for _ in 0..random.u8(1..4) {
+                (0..random.u8(..3)).for_each(|_| edit(&mut apart, &mut count));
+                for _ in 0..random.u8(..4) {
+                    if random.bool() { edit(&mut main, &mut count) } else { drop(node.sync(&mut main)) }
+                }
+                let [other, base] = [&apart_storage, &base].map(|it| device_as(Shared(copy_of(it)), 10 + round));
+                main.absorb(other, &base).unwrap();
+                main.store().unwrap();
             }
-            main.absorb(&device_as(Shared(apart_storage), 10 + round), &device_as(Shared(base), 15 + round)).unwrap();
-            main.store().unwrap();
             if random.bool() {
                 main = device_as(Shared(storage.clone()), 20 + round);
             }
         }
         node.sync(&mut main);
+        assert_eq!((main.status(), main.unsent()), (Status::Synced, 0), "seed {seed}");
         let value = node.hub.json().to_value();
         let mut numbers: Vec<i64> = value["all"].as_array().unwrap().iter().map(|it| it.as_i64().unwrap()).collect();
         let mut words: Vec<i64> =
@@ -70,6 +74,6 @@ fn each_edit_of_a_copy_that_was_stored_apart_counts_once() {
         words.sort_unstable();
         let all = Vec::from_iter(1..=count);
         assert_eq!((&value["count"], &numbers, &words), (&json!(count), &all, &all), "seed {seed}");
-        assert_eq!((main.status(), main.unsent(), main.to_value()), (Status::Synced, 0, value), "seed {seed}");
+        assert_eq!(main.to_value(), value, "seed {seed}");
     }
 }
