@@ -1,9 +1,11 @@
 import { Collection } from "./collection.js";
 import { Connection, type ConnectionOptions } from "./connection.js";
-import { Document, type Initial, type View } from "./document.js";
+import { Document, type Initial, type Saved, type View } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, init, initTyped, typedEngine } from "./engine.js";
-import type { Storage } from "./storage.js";
+import { every, isHidden } from "./page.js";
+import type { Log, Storage, StorageEvent } from "./storage.js";
+import { Unsent } from "./unsent.js";
 import { Uploads } from "./uploads.js";
 
 export interface Options extends ConnectionOptions {
@@ -11,6 +13,11 @@ export interface Options extends ConnectionOptions {
   storage: Storage;
   /** False to wait for `setOnline(true)` before connecting. */
   online?: boolean;
+  /**
+   * How often a `token` function is asked while a collection is open and the page is visible, so that newly shared documents
+   * appear. The default is 20,000. With `Infinity`, call `renewToken` when the rights change.
+   */
+  tokenCheckMs?: number;
 }
 
 export interface DocumentOptions<T = Json> {
@@ -21,12 +28,22 @@ export interface DocumentOptions<T = Json> {
 export interface ClientEvents {
   /** The client has connected to `node`. Or it is not connected, for the reason in `error`, and tries again unless it is offline. */
   connection: { node?: string; error?: Error };
+  saved: Saved;
+  /** The storage was erased, by this tab or another. The client is closed for good. */
+  erased: undefined;
 }
 
 /** The start of the storage key of a collection's list. */
 const LIST = "\0collection:";
 /** That of the copy of a typed document. */
 const VIEW = "\0view:";
+/** How often a shared storage is asked for unsent edits. A tab that ends may not have told of its last. */
+const CHECK_MS = 2_500;
+const TOKEN_CHECK_MS = 20_000;
+
+function isDocument(key: string): boolean {
+  return !key.startsWith(LIST) && !key.startsWith(VIEW);
+}
 
 /** The documents in one storage, and their connection to a cluster. It reconnects with backoff, and fails over between nodes. */
 export class Client extends Emitter<ClientEvents> {
@@ -57,7 +74,16 @@ export class Client extends Emitter<ClientEvents> {
     (key) => [...this.#collections].flatMap((collection) => collection.downloadOf(key) ?? []),
   );
 
-  private constructor(options: Options) {
+  readonly #unsent = new Unsent(
+    async () => (await (this.#storage.unsent?.() ?? this.#storage.keys())).filter(isDocument),
+    (key) => this.#uploads.add(key),
+  );
+  #saved: Saved = "device";
+  #isErased = false;
+  /** The functions that end the watching of the storage and the token, while the client is in use. */
+  #stops: (() => void)[] = [];
+
+  private constructor(private readonly options: Options) {
     super();
     if (typeof options.storage?.open !== "function") throw new TypeError("the options need a storage, such as inIndexedDb(name)");
     this.#storage = options.storage;
@@ -67,6 +93,10 @@ export class Client extends Emitter<ClientEvents> {
       this.#collections.forEach((collection) => collection.reconnect());
       this.emit("connection", { node: this.#connection.node, error });
     });
+    this.#unsent.on("change", () => {
+      const saved = this.#unsent.savedOf("");
+      if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
+    });
     this.persistent = Promise.resolve(options.storage.persist?.() ?? false).catch(() => false);
   }
 
@@ -75,9 +105,20 @@ export class Client extends Emitter<ClientEvents> {
     await init();
     const client = new Client(options);
     // A storage that fails says so when the app uses it.
-    client.keys().then((keys) => keys.forEach((key) => client.#uploads.add(key)), () => {});
+    const checked = client.#unsent.check().catch(() => {});
+    client.#watch();
     client.setOnline(options.online ?? true);
+    if (options.storage.unsent) await checked;
     return client;
+  }
+
+  /** How far the edits of all documents in the storage have come. */
+  get saved(): Saved {
+    return this.#saved;
+  }
+
+  get isErased(): boolean {
+    return this.#isErased;
   }
 
   /** Opens the local copy of a key's document, and syncs it until it is closed. See `Document.initialize` for `initial`. */
@@ -107,7 +148,7 @@ export class Client extends Emitter<ClientEvents> {
   /** Opens a local copy of a typed document, which a Rust app edits, and follows it until it is closed. */
   async view<T = Json>(key: string): Promise<View<T>> {
     if (typeof key !== "string") throw new TypeError("a key must be a string");
-    const storage: Pick<Storage, "open"> = { open: (_, onChange) => this.#storage.open(VIEW + key, onChange) };
+    const storage: Pick<Storage, "open"> = { open: (_, onChange) => this.#openLog(VIEW + key, onChange) };
     const onClose = (closed: Promise<void>): void => {
       this.#views.delete(key);
       void this.#inTurn(VIEW + key, () => closed).catch(() => {});
@@ -125,14 +166,14 @@ export class Client extends Emitter<ClientEvents> {
   async collection<T = Json>(prefix: string): Promise<Collection<T>> {
     if (typeof prefix !== "string") throw new TypeError("a prefix must be a string");
     const open = async (): Promise<Collection> => {
-      const log = await this.#storage.open(LIST + prefix, () => void this.#opening.get(prefix)?.then((it) => it.load()).catch(() => {}));
+      const log = await this.#openLog(LIST + prefix, () => void this.#opening.get(prefix)?.then((it) => it.load()).catch(() => {}));
       const onClose = (): void => {
         this.#opening.delete(prefix);
         this.#collections.delete(collection);
         void this.#inTurn(LIST + prefix, () => collection.close()).catch(() => {});
       };
-      const peek = this.#peek.bind(this);
-      const collection = new Collection(prefix, log, { client: this, connection: this.#connection, uploads: this.#uploads, peek, onClose });
+      const parts = { client: this, connection: this.#connection, uploads: this.#uploads, unsent: this.#unsent };
+      const collection = new Collection(prefix, log, { ...parts, valueOf: (key) => this.#valueOf(key), refresh: () => this.#refresh(), onClose });
       await collection.load().catch((error: unknown) => log.close().then(() => Promise.reject(error)));
       this.#collections.add(collection);
       this.#loaded.forEach((document, key) => this.#documents.has(key) && collection.watch(document));
@@ -159,19 +200,37 @@ export class Client extends Emitter<ClientEvents> {
       void this.#inTurn(key, async () => {
         await closed.catch(() => {});
         if (this.#loaded.get(key)?.unsent) this.#uploads.add(key);
-        this.#loaded.delete(key);
+        this.#unload(key);
       });
     };
     this.#uploads.stop(key);
     return this.#inTurn(key, async () => {
-      const document = await Document.open(key, this.#storage, () => this.#connection, onClose).catch((error: unknown) => {
+      const document = await this.#load(key, () => this.#connection, onClose).catch((error: unknown) => {
         this.#documents.delete(key);
         throw error;
       });
-      this.#loaded.set(key, document);
       this.#collections.forEach((collection) => collection.watch(document));
       return document;
     });
+  }
+
+  #openLog(key: string, onWrite: () => void): Promise<Log> {
+    return this.#isErased ? Promise.reject(new Error("the storage was erased")) : this.#storage.open(key, onWrite);
+  }
+
+  async #load(key: string, connect: (unsent: () => number) => Connection | undefined, onClose: (closed: Promise<void>) => void): Promise<Document> {
+    const document = await Document.open(key, { open: (...given) => this.#openLog(...given), value: this.#storage.value }, connect, onClose);
+    // Otherwise every start would open it again.
+    if (this.#storage.unsent && this.#unsent.isStored(key) && document.unsent === 0) await document.summarize().catch(() => {});
+    this.#loaded.set(key, document);
+    this.#unsent.watch(document);
+    return document;
+  }
+
+  #unload(key: string): void {
+    const document = this.#loaded.get(key);
+    this.#loaded.delete(key);
+    if (document) this.#unsent.release(document);
   }
 
   #inTurn<T>(key: string, work: () => Promise<T>): Promise<T> {
@@ -186,26 +245,67 @@ export class Client extends Emitter<ClientEvents> {
   #borrow(key: string, connects: ((unsent: number) => boolean) | undefined, work: (document: Document) => Promise<void>): Promise<void> {
     return this.#inTurn(key, async () => {
       if (this.#loaded.has(key) || (connects && this.#documents.has(key))) return;
-      const document = await Document.open(key, this.#storage, (unsent) => (connects?.(unsent()) ? this.#connection : undefined), () => {});
-      this.#loaded.set(key, document);
-      await work(document).finally(() => document.close().finally(() => this.#loaded.delete(key)));
+      const document = await this.#load(key, (unsent) => (connects?.(unsent()) ? this.#connection : undefined), () => {});
+      await work(document).finally(() => document.close().finally(() => this.#unload(key)));
     });
   }
 
   /** Reads a copy, open or not, without syncing it. */
-  async #peek<R>(key: string, read: (document: Document) => R): Promise<R> {
+  async #peek<R>(key: string, read: (document: Document) => R | Promise<R>): Promise<R> {
     // An upload keeps its turn until it is done, so wait only until it has loaded the copy.
     while (this.#turns.has(key) && this.#loaded.get(key)?.isClosed !== false) await new Promise((resolve) => setTimeout(resolve));
     if (this.#loaded.has(key)) return read(this.#loaded.get(key)!);
     let result!: R;
-    await this.#borrow(key, undefined, async (document) => void (result = read(document)));
+    await this.#borrow(key, undefined, async (document) => void (result = await read(document)));
     return result;
   }
 
-  /** Returns the keys of the documents, open or not, that have unsent edits, with their numbers. It reads every copy. */
+  async #valueOf(key: string): Promise<Json | undefined> {
+    const isIdle = !this.#turns.has(key) && !this.#loaded.has(key) && !this.#unsent.isStored(key) && !this.#isErased;
+    const json = isIdle ? await this.#storage.value?.(key) : undefined;
+    if (json !== undefined) return JSON.parse(json) as Json;
+    return this.#peek(key, async (document) => {
+      const value = document.isThere ? document.value : undefined;
+      if (isIdle && this.#storage.value && document.isSmall && value !== undefined) await document.summarize().catch(() => {});
+      return value;
+    });
+  }
+
+  /** Learns what other tabs have left unsent, and begins to upload it. */
+  async #refresh(): Promise<void> {
+    if (this.#storage.watch && !this.#isErased) await this.#unsent.check(true);
+  }
+
+  #watch(): void {
+    if (this.#stops.length > 0 || this.#isErased) return;
+    const check = (): void => void this.#unsent.check().catch(() => {});
+    const onEvent = (event: StorageEvent): void => {
+      if (event.kind === "erase") return void this.#end();
+      this.#unsent.noteWrites(event.keys);
+      if (event.keys.some(isDocument)) check();
+    };
+    const checkToken = (): void => void (this.#collections.size > 0 && !isHidden() && this.#connection.renewTokenSoon());
+    // A longer interval would overflow the timer.
+    this.#stops = [every(Math.min(this.options.tokenCheckMs ?? TOKEN_CHECK_MS, 2 ** 31 - 1), checkToken)];
+    if (this.#storage.watch) this.#stops.push(this.#storage.watch(onEvent), every(CHECK_MS, check));
+  }
+
+  /** Closes the client for good, because its storage is gone or about to go. */
+  async #end(): Promise<void> {
+    if (this.#isErased) return;
+    this.#isErased = true;
+    this.setOnline(false);
+    const closed = this.close().catch(() => {});
+    this.emit("erased", undefined);
+    await closed;
+  }
+
+  /** Returns the keys of the documents, open or not, that have unsent edits, with their numbers. */
   async unsent(): Promise<Map<string, number>> {
     const unsent = new Map<string, number>();
-    for (const key of await this.keys()) {
+    if (this.#isErased) return unsent;
+    await this.#unsent.check();
+    for (const key of this.#unsent.keys) {
       const edits = await this.#peek(key, (document) => document.unsent);
       if (edits > 0) unsent.set(key, edits);
     }
@@ -214,19 +314,61 @@ export class Client extends Emitter<ClientEvents> {
 
   /** Returns the keys of the stored documents. */
   async keys(): Promise<string[]> {
-    return (await this.#storage.keys()).filter((key) => !key.startsWith(LIST) && !key.startsWith(VIEW));
+    return this.#isErased ? [] : (await this.#storage.keys()).filter(isDocument);
+  }
+
+  /** Resolves once the cluster has every edit in the storage. Rejects if the storage is erased, or the signal aborts. */
+  async synced(signal?: AbortSignal): Promise<void> {
+    await this.#refresh();
+    let check = (): void => {};
+    const stops = [this.on("saved", () => check()), this.on("erased", () => check())];
+    await new Promise<void>((resolve, reject) => {
+      check = () => {
+        if (this.#isErased) reject(new Error("the storage was erased"));
+        else if (this.#saved === "cluster") resolve();
+        else if (signal?.aborted) reject(new Error("some edits are not in the cluster yet", { cause: signal.reason }));
+      };
+      signal?.addEventListener("abort", check, { once: true });
+      check();
+    }).finally(() => (stops.forEach((stop) => stop()), signal?.removeEventListener("abort", check)));
+  }
+
+  /** Asks the `token` function again, and follows the new rights if they differ. Call it when something was shared. */
+  renewToken(): Promise<void> {
+    return this.#connection.renewToken();
+  }
+
+  /**
+   * Removes all data from this device, and closes the clients of all tabs on the storage. Call it to log out.
+   *
+   * If there are unsent edits, `confirm` gets their numbers by key and says whether to discard them. Resolves to `false` if it
+   * declines, and rejects if there is no such function.
+   */
+  async erase(confirm?: (unsent: Map<string, number>) => boolean | Promise<boolean>): Promise<boolean> {
+    if (!this.#storage.erase) throw new TypeError("this storage has no `erase`");
+    // Another tab may edit further documents while the user decides.
+    for (let told = new Map<string, number>(); ; ) {
+      const unsent = await this.unsent();
+      if ([...unsent].every(([key, edits]) => edits <= (told.get(key) ?? 0))) break;
+      if (!confirm) throw new Error(`these documents have unsent edits: ${[...unsent.keys()].join(", ")}`);
+      if (!(await confirm((told = unsent)))) return false;
+    }
+    await this.#end();
+    await this.#storage.erase();
+    return true;
   }
 
   /** Goes offline, or starts to connect again. */
   setOnline(isOnline: boolean): void {
-    this.#connection.setOnline(isOnline);
+    if (isOnline) this.#watch();
+    this.#connection.setOnline(isOnline && !this.#isErased);
   }
 
   /** Closes all documents, collections and the connection. The next client on this storage uploads what is unsent. */
   async close(): Promise<void> {
     const all = [...this.#documents.values(), ...this.#views.values(), ...this.#opening.values()];
-    await Promise.all(all.map((opening) => opening.then((opened) => opened.close(), () => {})));
-    this.setOnline(false);
+    this.#stops.splice(0).forEach((stop) => stop());
+    await Promise.all(all.map((opening) => opening.then((opened) => opened.close(), () => {}))).finally(() => this.setOnline(false));
     await Promise.all(this.#turns.values());
   }
 }

@@ -1,17 +1,19 @@
 import type { Change } from "./changes.js";
 import type { Client } from "./client.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
-import type { Document, Initial, Problem, Status } from "./document.js";
+import type { Document, Initial, Problem, Saved, Status } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, concat } from "./engine.js";
 import { Listing, type Stale } from "./listing.js";
-import type { Log } from "./storage.js";
+import { type Log, Overtaken } from "./storage.js";
+import type { Unsent } from "./unsent.js";
 import type { Download, Uploads } from "./uploads.js";
 
 export interface CollectionEvents {
   /** These keys have been added or removed, or their documents may have changed. */
   change: string[];
   status: Status;
+  saved: Saved;
 }
 
 /** @internal The parts of a client that its collections use. */
@@ -19,7 +21,11 @@ export interface Host {
   client: Client;
   connection: Connection;
   uploads: Uploads;
-  peek<R>(key: string, read: (document: Document) => R): Promise<R>;
+  unsent: Unsent;
+  /** Returns the value of a copy, unless it is empty. */
+  valueOf(key: string): Promise<Json | undefined>;
+  /** Learns what other tabs have left unsent. */
+  refresh(): Promise<void>;
   onClose(): void;
 }
 
@@ -45,6 +51,8 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
   /** The state of the subscription. With `synced`, the node has named every change. */
   #feed: Status = { state: "offline" };
   #status = this.#feed;
+  #saved: Saved;
+  readonly #stopWatching: () => void;
   #retry?: ReturnType<typeof setTimeout>;
   #retries = 0;
   #closed?: Promise<void>;
@@ -56,6 +64,8 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     private readonly host: Host,
   ) {
     super();
+    this.#saved = host.unsent.savedOf(prefix);
+    this.#stopWatching = host.unsent.on("change", () => this.#show());
     this.#listing = new Listing(log, (keys) => {
       const { keys: all } = this.#listing;
       if (keys.length > 0 && (this.#sorted?.length !== all.size || !this.#sorted.every((key) => all.has(key)))) this.#sorted = undefined;
@@ -69,14 +79,18 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     return (this.#sorted ??= [...this.#listing.keys].sort());
   }
 
-  /** With `synced`, this device has every change that the node has told it of, and has uploaded what `create` and `delete` did. */
+  /** With `synced`, this device has every change that the node has told it of, and has uploaded every edit of the documents. */
   get status(): Status {
     return this.#status;
   }
 
+  get saved(): Saved {
+    return this.#saved;
+  }
+
   /** Returns a copy of a document's value, without opening the document or asking a node. */
   async get(key: string): Promise<T | undefined> {
-    return this.#listing.keys.has(key) ? this.host.peek(key, (document) => (document.isThere ? (document.value as T) : undefined)) : undefined;
+    return this.#listing.keys.has(key) ? (this.host.valueOf(key) as Promise<T | undefined>) : undefined;
   }
 
   /** Creates a document under a random key, and resolves to that once it is stored on this device. */
@@ -94,6 +108,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
 
   /** Resolves once the status is `synced`. Rejects if the collection is closed, or the signal aborts. */
   async synced(signal?: AbortSignal): Promise<void> {
+    await this.host.refresh();
     let check = (): void => {};
     const stop = this.on("status", () => check());
     await new Promise<void>((resolve, reject) => {
@@ -112,6 +127,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     if (this.#closed) return this.#closed;
     this.#closed = this.#listing.close();
     this.host.onClose();
+    this.#stopWatching();
     this.#open.forEach(({ stop }) => stop());
     this.reconnect();
     this.emit("status", (this.#status = this.#feed));
@@ -204,21 +220,27 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     try {
       await change(await document);
       const { isThere } = await document;
-      await this.#listing.commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: [[key, CHANGED_HERE]] }));
+      const list = (): Promise<void> => this.#listing.commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: [[key, CHANGED_HERE]] }));
+      await list().catch((error: unknown) => (error instanceof Overtaken ? list() : Promise.reject(error)));
     } finally {
       release();
     }
   }
 
   #commit(make: Parameters<Listing["commit"]>[0]): void {
-    if (!this.#closed) this.#listing.commit(make).catch((error: unknown) => this.#fail("storage", String(error)));
+    const onError = (error: unknown): void => {
+      if (!(error instanceof Overtaken)) return this.#fail("storage", String(error));
+      // The stored cursor leads to the lost lines again.
+      void this.load().then(() => this.reconnect(), onError);
+    };
+    if (!this.#closed) this.#listing.commit(make).catch(onError);
   }
 
   #fail(problem: Problem, message: string): void {
     if (this.#closed) return;
     const { connection } = this.host;
     const tryAgain = (): void => {
-      if (problem === "forbidden") void connection.renewToken();
+      if (problem === "forbidden") void connection.renewTokenSoon();
       if (problem !== "unavailable" || !connection.failOver(message)) this.reconnect();
     };
     this.#feed = { state: "failed", problem, message };
@@ -228,9 +250,11 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
 
   #show(): void {
     const { stale } = this.#listing;
-    const isUploading = ({ key, status }: Document): boolean => stale.get(key) === CHANGED_HERE && ["offline", "syncing"].includes(status.state);
-    const waits = stale.size > [...this.#open.values()].filter(({ document }) => stale.has(document.key) && !isUploading(document)).length;
-    const status: Status = this.#feed.state === "synced" && waits ? { state: "syncing" } : this.#feed;
+    const waits = stale.size > [...this.#open.keys()].filter((key) => stale.has(key)).length;
+    const uploads = this.host.unsent.statusOf(this.prefix);
+    const status: Status = this.#feed.state !== "synced" ? this.#feed : waits && uploads.state === "synced" ? { state: "syncing" } : uploads;
+    const saved = this.host.unsent.savedOf(this.prefix);
+    if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
     if (status.state === "synced") this.#retries = 0;
     if (JSON.stringify(status) !== JSON.stringify(this.#status)) this.emit("status", (this.#status = status));
   }

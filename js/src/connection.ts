@@ -72,8 +72,21 @@ export class Connection {
   setOnline(isWanted: boolean): void {
     if (isWanted === this.#isWanted) return;
     [this.#isWanted, this.#failures] = [isWanted, 0];
+    globalThis[isWanted ? "addEventListener" : "removeEventListener"]?.("online", this.#onNetwork);
     if (isWanted) void this.#connect();
     else this.#end();
+  }
+
+  /** A connection from before a change of the network may be dead, which only its silence would show. */
+  readonly #onNetwork = (): void => {
+    this.#failures = 0;
+    this.#reconnect();
+  };
+
+  #reconnect(token?: string): void {
+    this.#end();
+    // A listener may have gone offline.
+    if (this.#isWanted) void this.#connect(token);
   }
 
   /** Opens a channel, if connected. */
@@ -95,23 +108,23 @@ export class Connection {
     return this.options.nodes.length > 1;
   }
 
-  /** Asks for a new token after a refusal, and connects with it if it may allow more. Documents share one request. */
-  async renewToken(): Promise<void> {
-    if (typeof this.options.token !== "function" || this.node === undefined || Date.now() < this.#renewalMs) return;
-    const attempt = this.#attempt;
+  /** Like `renewToken`, after a refusal. Documents share one request. */
+  async renewTokenSoon(): Promise<void> {
+    if (this.node === undefined || Date.now() < this.#renewalMs) return;
     const askedMs = Date.now();
     this.#renewalMs = askedMs + TOKEN_MS;
-    try {
-      const token = await this.options.token();
-      if (attempt !== this.#attempt || grantOf(token) === grantOf(this.#token ?? "")) return;
-      this.#end();
-      // A listener may have gone offline.
-      if (this.#isWanted) void this.#connect(token);
-    } catch {
-      // The current token still serves the other documents.
-    } finally {
-      this.#renewalMs = askedMs + Math.min(askedMs - this.#beganMs, LONGEST_PAUSE_MS / 2);
-    }
+    // After a failure the current token still serves the other documents.
+    await this.renewToken().catch(() => {});
+    this.#renewalMs = askedMs + Math.min(askedMs - this.#beganMs, LONGEST_PAUSE_MS / 2);
+  }
+
+  /** Asks for a new token, and connects with it if it allows something else. */
+  async renewToken(): Promise<void> {
+    if (typeof this.options.token !== "function" || !this.#isWanted) return;
+    if (this.node === undefined) return this.#reconnect();
+    const attempt = this.#attempt;
+    const token = await this.options.token();
+    if (attempt === this.#attempt && grantOf(token) !== grantOf(this.#token ?? "")) this.#reconnect(token);
   }
 
   #after(ms: number, then: () => void): void {

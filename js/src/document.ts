@@ -2,9 +2,10 @@ import { type Change, applyChanges } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
-import { type Engine, type Json, type JsonInput, type Response, jsonEngine, stringify } from "./engine.js";
+import { type Engine, type Json, type JsonInput, type Response, concat, jsonEngine, stringify } from "./engine.js";
+import { isLeaving, onLeave } from "./page.js";
 import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
-import type { Log, Storage, Unread } from "./storage.js";
+import { type Log, Overtaken, type Rescued, type Storage, type Summary, type Unread } from "./storage.js";
 
 export type { Change } from "./changes.js";
 
@@ -13,6 +14,12 @@ export type Problem = "unavailable" | "forbidden" | "too-large" | "invalid" | "w
 
 /** The sync state. With `synced`, the key's write quorum holds every edit that this device has. */
 export type Status = { state: "offline" | "syncing" | "synced" | "deleted" } | { state: "failed"; problem: Problem; message: string };
+
+/**
+ * How far edits have come, whichever tab has made them: some are being stored, all are on this device, all are in the cluster, or
+ * the storage has failed.
+ */
+export type Saved = "saving" | "device" | "cluster" | "failed";
 
 /** Another device that has the document open. `user` is the subject of its token. */
 export interface Peer {
@@ -35,6 +42,7 @@ export interface Conflict {
 export interface DocumentEvents {
   change: Change[];
   status: Status;
+  saved: Saved;
   peers: Peer[];
   unsent: number;
 }
@@ -45,6 +53,8 @@ export type Initial<T = Json> = Input<T> | ((draft: Draft<T>) => void);
 export interface EditOptions {
   /** Consecutive edits of one group, at most a second apart, are undone together. */
   group?: string;
+  /** The name by which `undo` and `redo` can be limited to some edits, such as those of one field. */
+  scope?: string;
   /** Any value. The edit's changes carry it, so that a view can skip its own. */
   origin?: unknown;
 }
@@ -64,6 +74,9 @@ interface Batch {
 
 /** The time without an edit after which a document stores that its edits are confirmed. */
 const SAVE_MS = 1_000;
+
+/** The largest log, and the longest JSON, of a document whose value goes into its summaries. */
+const SMALL_BYTES = 32 * 1024;
 
 const CURSOR = /^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
@@ -87,6 +100,19 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** Whether another tab has stored something that only the whole log explains. */
   #needsWhole = false;
   #batch?: Batch;
+  /** The edits that are being written. */
+  #writing?: Batch;
+  /** The kind of change, other than a batch, that the current turn has made. */
+  #madeInTurn?: "edit" | "clear";
+  /** The end of the last rescue, until the copy in memory has been loaded again. */
+  #rescue?: Promise<void>;
+  /** The rescued copies of the last read. */
+  #rescued: Rescued[] = [];
+  /** Whether the next write is made even if it has only a summary. */
+  #isSummaryDue = false;
+  #keepsValue = false;
+  #logBytes = 0;
+  #saved: Saved = "cluster";
   /** The number of changes that wait for their turn. Later edits wait behind them. */
   #queued = 0;
   #hasListeners = false;
@@ -116,12 +142,13 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** @internal `connect` returns the connection, unless a copy with so many unsent edits is not to sync. */
   static async open(
     key: string,
-    storage: Pick<Storage, "open">,
+    storage: Pick<Storage, "open" | "value">,
     connect: Document["connect"],
     onClose: Document["onClose"],
     engine = jsonEngine,
   ): Promise<Document> {
     const document = new Document(key, connect, onClose, engine);
+    document.#keepsValue = storage.value !== undefined;
     try {
       document.#log = await storage.open(key, () => document.#inBackground(() => {}));
       await document.#turn(() => {});
@@ -149,6 +176,10 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#status;
   }
 
+  get saved(): Saved {
+    return this.#saved;
+  }
+
   /** The number of this device's edits that no node has confirmed. After a crash it may be too high until a node answers. */
   get unsent(): number {
     return this.#isStale || this.#closed ? this.#unsent : this.#call<number>("unsent").result;
@@ -166,6 +197,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** @internal Whether the copy holds a document. */
   get isThere(): boolean {
     return this.#status.state !== "deleted" && !this.#call<boolean>("isEmpty").result;
+  }
+
+  /** @internal */
+  get isSmall(): boolean {
+    return this.#logBytes <= SMALL_BYTES;
   }
 
   /** The presence that this device shows. */
@@ -233,10 +269,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * as it was before the edit. If storing fails, all edits that are not stored are reverted and rejected, and none is uploaded.
    */
   edit(change: (draft: Draft<T>) => void, options?: EditOptions): Promise<void> {
-    const [group, isReverted] = [options?.group, this.#isStale];
+    const [group, scope, isReverted] = [options?.group, options?.scope, this.#isStale];
     const edit = (): Response<unknown> => {
       const steps = record(change, isReverted);
-      return this.#call("edit", group === undefined ? `[${steps}]` : `[${steps},${stringify(group)}]`);
+      const names = group === undefined && scope === undefined ? "" : `,${stringify(group ?? null)},${stringify(scope ?? null)}`;
+      return this.#call("edit", `[${steps}${names}]`);
     };
     return this.#atOnce(edit, options?.origin);
   }
@@ -274,13 +311,16 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#inOrder(() => void this.#announce(this.#call("create", stepsOf(values as Initial))));
   }
 
-  /** Reverts the latest edit or group made through this object, and resolves to whether there was one. Others' edits stay. */
-  undo(): Promise<boolean> {
-    return this.#decide("undo");
+  /**
+   * Reverts the latest edit or group made through this object, or the latest of a scope, and resolves to whether there was one.
+   * Others' edits stay.
+   */
+  undo(options?: Pick<EditOptions, "scope">): Promise<boolean> {
+    return this.#decide("undo", stringify(options?.scope ?? null));
   }
 
-  redo(): Promise<boolean> {
-    return this.#decide("redo");
+  redo(options?: Pick<EditOptions, "scope">): Promise<boolean> {
+    return this.#decide("redo", stringify(options?.scope ?? null));
   }
 
   /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. */
@@ -324,9 +364,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** Stops following the document, after the edits that were begun. The copy stays in storage, and the client uploads its edits. */
   close(): Promise<void> {
     const close = async (): Promise<void> => {
-      const save = (): Promise<void> => this.#catchUp().then(() => (this.#call("save"), this.#flush()));
+      const save = (): Promise<void> => this.#beginTurn().then(() => (this.#noteConfirmed(), this.#flush()));
       // If only the confirmations are lost, the next connection repeats them.
       if (this.#save || this.#batch) await save().catch((error: unknown) => this.#discard(error));
+      await this.#rescue;
+      this.#showSaved();
       clearTimeout(this.#retry);
       clearTimeout(this.#save);
       this.#unsubscribe();
@@ -343,12 +385,18 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#inBackground(() => this.#unsubscribe());
   }
 
+  /** @internal Takes in what other tabs have stored, and stores the summary again. */
+  summarize(): Promise<void> {
+    return this.#turn(() => void (this.#isSummaryDue = true));
+  }
+
   #call<R>(operation: string, argument = "0", bytes?: Uint8Array): Response<R> {
     if (this.#id === undefined) throw new Error("the document is closed");
     return this.engine.call<R>(this.#id, operation, argument, bytes);
   }
 
   #free(): void {
+    onLeave.delete(this.#rescueEdits);
     this.#call("close");
     freeIds.push(this.#id!);
     this.#id = undefined;
@@ -398,6 +446,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     }
     const { stored } = (this.#batch ??= this.#newBatch());
     this.#announce(response, origin);
+    this.#showSaved();
     if (this.#status.state === "synced") this.#show({ state: "syncing" });
     return stored;
   }
@@ -412,14 +461,37 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     const batch = {} as Batch;
     batch.stored = new Promise((resolve, reject) => ((batch.resolve = resolve), (batch.reject = reject)));
     const store = async (): Promise<void> => {
-      if (this.#batch === batch) await this.#catchUp();
-      if (this.#batch === batch) await this.#flush();
+      if (this.#batch !== batch) return;
+      await this.#beginTurn();
+      await this.#flush();
     };
+    if (this.#log.rescue) onLeave.add(this.#rescueEdits);
     // A log may grant a turn within the call, before the batch is the current one.
     void Promise.resolve()
-      .then(() => this.#log.exclusive(store))
+      .then(() => (isLeaving() && this.#log.rescue ? this.#rescueEdits() : this.#log.exclusive(store)))
       .catch((error: unknown) => this.#batch === batch && (this.#discard(error), this.#showFailure(error), this.#inBackground(() => {})));
     return batch;
+  }
+
+  readonly #rescueEdits = (): void => {
+    if (this.#batch || this.#writing) this.#storeApart().catch(() => {});
+  };
+
+  /** Stores the copy without a turn. The next turn of any tab merges it into the log, so this one must not store it again. */
+  #storeApart(): Promise<void> {
+    const { result, blobs } = this.#call<[replaces: boolean, unsent: number]>("poll");
+    const batches = [this.#writing, this.#batch];
+    [this.#writing, this.#batch] = [undefined, undefined];
+    const stored = this.#log.rescue!(blobs[0]!, result[0]);
+    this.#unsent = result[1];
+    const settled = stored.then(
+      () => batches.forEach((batch) => batch?.resolve()),
+      (error: unknown) => (batches.forEach((batch) => batch?.reject(error)), this.#showFailure(error)),
+    );
+    this.#rescue = settled.then(() => this.#inBackground(() => {}));
+    // The messages of that poll were not sent.
+    this.#unsubscribe();
+    return stored;
   }
 
   /** Rejects the edits that are not stored. The next turn reverts them. */
@@ -433,13 +505,19 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     let isQueued = true;
     const leave = (): void => void (isQueued && ((isQueued = false), (this.#queued -= 1)));
     this.#queued += 1;
-    return this.#turn(() => (leave(), change())).finally(leave);
+    this.#showSaved();
+    const run = (): R => {
+      leave();
+      this.#madeInTurn = "edit";
+      return change();
+    };
+    return this.#turn(run).finally(() => (leave(), this.#showSaved()));
   }
 
   #clear(operation: "reset" | "delete"): void {
     this.#unsubscribe();
     this.#announce(this.#call(operation));
-    this.#defaults = undefined;
+    [this.#defaults, this.#madeInTurn] = [undefined, "clear"];
   }
 
   #unsubscribe(): void {
@@ -455,11 +533,15 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     if (this.#channel) this.#call("connect", stringify(this.key));
   }
 
+  /** Returns the argument of an operation that opens stored bytes. */
+  #opening(isOriginal: boolean, seed = crypto.getRandomValues(new Uint8Array(32)).join(), baseLength?: number): string {
+    return stringify({ name: `the copy of ${JSON.stringify(this.key)}`, isOriginal, seed, baseLength });
+  }
+
   #load({ bytes, isOriginal }: Unread): void {
     this.#unsubscribe();
-    const seed = crypto.getRandomValues(new Uint8Array(32)).join();
-    const argument = stringify({ name: `the copy of ${JSON.stringify(this.key)}`, isOriginal, seed });
-    const wasStale = this.#isStale;
+    const [argument, wasStale] = [this.#opening(isOriginal), this.#isStale];
+    this.#logBytes = bytes.length;
     try {
       const response = this.#call<boolean>(wasStale ? "open" : "takeOver", argument, bytes);
       if (!wasStale && !response.result) this.#discard(new Error("another tab has reset the document"));
@@ -478,17 +560,36 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** Takes in what other tabs have stored. */
   async #catchUp(): Promise<void> {
+    while (this.#rescue) {
+      this.#rescueEdits();
+      const rescue = this.#rescue;
+      await rescue;
+      if (this.#rescue === rescue && !this.#batch) [this.#rescue, this.#isStale] = [undefined, true];
+    }
     const unread = await this.#log.read(this.#isStale || this.#needsWhole);
+    if (this.#rescue) return this.#catchUp();
+    this.#rescued = unread.rescued ?? [];
     if (unread.isWhole) return this.#load(unread);
+    this.#logBytes += unread.bytes.length;
     if (unread.bytes.length > 0 && !this.#isStale) this.#needsWhole = !this.#announce(this.#call<boolean>("follow", "0", unread.bytes));
     if (this.#isStale || this.#needsWhole) await this.#catchUp();
+  }
+
+  /** Takes in what other tabs have stored or rescued. A flush must follow. */
+  async #beginTurn(): Promise<void> {
+    await this.#catchUp();
+    for (const { base, bytes, holder } of this.#rescued.splice(0)) {
+      this.#unsubscribe();
+      this.#announce(this.#call("absorb", this.#opening(true, holder, base.length), concat([base, bytes])));
+      this.#isSummaryDue = true;
+    }
   }
 
   /** Runs `work` on the current document, stores its effects, and only then sends them. */
   #turn<R>(work: () => R): Promise<R> {
     if (this.#closed) return Promise.reject(new Error("the document is closed"));
     return this.#log.exclusive(async () => {
-      await this.#catchUp();
+      await this.#beginTurn();
       try {
         return work();
       } finally {
@@ -506,15 +607,23 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   async #flush(): Promise<void> {
+    const madeInTurn = this.#madeInTurn;
+    this.#madeInTurn = undefined;
+    if (this.#rescue) return this.#storeApart();
     if (!this.#channel && !this.#closed) this.#subscribe();
     const { result, blobs } = this.#call<[boolean, number, Status?, Peer[]?]>("poll");
     const [[replaces, unsent, status, peers], [written, ...messages], batch] = [result, blobs, this.#batch];
-    this.#batch = undefined;
+    [this.#batch, this.#writing] = [undefined, batch];
+    this.#logBytes = (replaces ? 0 : this.#logBytes) + written!.length;
     try {
-      if (written?.length) await this.#log.write(written, replaces);
+      if (written!.length > 0 || this.#isSummaryDue) await this.#log.write(written!, replaces, this.#summary(unsent, status ?? this.#polled));
+      [this.#writing, this.#isSummaryDue] = [undefined, false];
     } catch (error) {
+      if (error instanceof Overtaken && madeInTurn !== "clear") return this.#writeAgain(madeInTurn === "edit");
+      const failed = this.#writing;
+      this.#writing = undefined;
       this.#discard(error);
-      await this.#catchUp().finally(() => (this.#showFailure(error), batch?.reject(error)));
+      await this.#catchUp().finally(() => (this.#showFailure(error), failed?.reject(error)));
       throw error;
     }
     messages.forEach((message) => this.#channel?.send(message));
@@ -524,13 +633,41 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     const hasEditedSince = this.#batch !== undefined && this.#polled.state === "synced";
     if (this.#polled !== this.#status && !hasEditedSince) this.#show(this.#polled);
     else if (this.#status.state === "failed") this.#scheduleRetry();
+    this.#showSaved();
     batch?.resolve();
+  }
+
+  /** Goes on after a write that has come too late. What the node has sent, it sends again. */
+  async #writeAgain(hasEdit: boolean): Promise<void> {
+    if (hasEdit || this.#writing || this.#batch) return this.#storeApart();
+    this.#isStale ||= !this.#rescue;
+    await this.#beginTurn();
+    await this.#flush();
+  }
+
+  #summary(unsent: number, status: Status): Summary {
+    // A value that is being typed in would cost each keystroke, and defaults may show that are not stored.
+    const isKept = this.#keepsValue && this.isSmall && !this.#writing && this.#defaults === undefined && status.state !== "deleted";
+    const json = isKept && !this.#call<boolean>("isEmpty").result ? JSON.stringify(this.value) : undefined;
+    return { isUnsent: unsent > 0, json: json && json.length <= SMALL_BYTES ? json : undefined };
+  }
+
+  #noteConfirmed(): void {
+    this.#call("save");
+    this.#save = undefined;
+  }
+
+  #showSaved(): void {
+    const hasFailed = this.#status.state === "failed" && this.#status.problem === "storage";
+    const isSaving = this.#batch || this.#writing || this.#rescue || this.#queued > 0;
+    const saved = hasFailed ? "failed" : isSaving && this.#id !== undefined ? "saving" : this.#unsent > 0 ? "device" : "cluster";
+    if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
   }
 
   #count(unsent: number): void {
     if (unsent < this.#unsent) {
       clearTimeout(this.#save);
-      this.#save = setTimeout(() => this.#inBackground(() => (this.#call("save"), (this.#save = undefined))), SAVE_MS);
+      this.#save = setTimeout(() => this.#inBackground(() => this.#noteConfirmed()), SAVE_MS);
     }
     if (unsent !== this.#unsent) this.emit("unsent", (this.#unsent = unsent));
   }
@@ -540,6 +677,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     if (status.state === "failed") this.#scheduleRetry();
     if (JSON.stringify(status) !== JSON.stringify(this.#status)) this.emit("status", (this.#status = status));
     else if (status === this.#polled) this.#polled = this.#status;
+    this.#showSaved();
   }
 
   #scheduleRetry(): void {
@@ -550,7 +688,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#retry = undefined;
     if (this.#status.state !== "failed") return;
     const connection = this.connect(() => this.#unsent);
-    if (this.#status.problem === "forbidden") void connection?.renewToken();
+    if (this.#status.problem === "forbidden") void connection?.renewTokenSoon();
     if (this.#status.problem !== "unavailable" || !connection?.failOver(this.#status.message)) this.reconnect();
   }
 }

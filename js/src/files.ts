@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import * as fs from "node:fs";
-import { mkdir, open, readFile, readdir, rename } from "node:fs/promises";
+import { mkdir, open, readFile, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 
 import { type Log, type Storage, inTurn } from "./storage.js";
@@ -57,6 +57,9 @@ function stampOf(path: string): string {
   return `${stats?.ino} ${stats?.ctimeNs} ${stats?.size}`;
 }
 
+/** The file with the stamp of a log that had no unsent edits. */
+const CONFIRMED = "confirmed";
+
 async function openLog(place: string, key: string): Promise<Log> {
   await mkdir(place, { recursive: true });
   const directory = fs.realpathSync(place);
@@ -64,20 +67,26 @@ async function openLog(place: string, key: string): Promise<Log> {
   const release = (): void => {
     held.delete(directory);
     if (fs.existsSync(directory)) fs.writeFileSync(stamp, stampOf(path));
+    if (fs.existsSync(directory) && confirmed) fs.writeFileSync(join(directory, CONFIRMED), confirmed);
     fs.rmSync(locked, { force: true });
   };
   let isOriginal = fs.existsSync(stamp) && fs.readFileSync(stamp, "utf8") === stampOf(path);
+  let confirmed: string | undefined;
+  const store = async (bytes: Uint8Array, replaces: boolean): Promise<void> => {
+    if (!replaces) return writeDurably(path, "a", bytes);
+    await writeDurably(join(directory, "key"), "w", key);
+    await writeDurably(`${path}.new`, "w", bytes);
+    await rename(`${path}.new`, path);
+    if (process.platform !== "win32") await writeDurably(directory, "r", "");
+  };
   held.set(directory, release);
   return {
     exclusive: inTurn(),
     read: async (isWhole) => ({ bytes: isWhole ? await readIfThere(path) : new Uint8Array(), isWhole, isOriginal }),
-    async write(bytes, replaces) {
-      isOriginal = false;
-      if (!replaces) return writeDurably(path, "a", bytes);
-      await writeDurably(join(directory, "key"), "w", key);
-      await writeDurably(`${path}.new`, "w", bytes);
-      await rename(`${path}.new`, path);
-      if (process.platform !== "win32") await writeDurably(directory, "r", "");
+    async write(bytes, replaces, summary) {
+      [isOriginal, confirmed] = [false, undefined];
+      await store(bytes, replaces);
+      if (summary?.isUnsent === false) confirmed = stampOf(path);
     },
     close: async () => release(),
   };
@@ -85,12 +94,29 @@ async function openLog(place: string, key: string): Promise<Log> {
 
 /** Storage in a directory, for Node. One process may have a document open at a time. */
 export function inDirectory(root: string): Storage {
+  const folders = async (): Promise<string[]> => {
+    const names = fs.existsSync(root) ? await readdir(root) : [];
+    return names.map((name) => join(root, name)).filter((folder) => fs.existsSync(join(folder, "key")));
+  };
+  const keysIn = (folders: string[]): string[] => folders.map((folder) => fs.readFileSync(join(folder, "key"), "utf8")).sort();
+  const isConfirmed = (folder: string): boolean => {
+    const file = join(folder, CONFIRMED);
+    return fs.existsSync(file) && fs.readFileSync(file, "utf8") === stampOf(join(folder, "replica"));
+  };
   return {
-    open: (key) => openLog(join(root, createHash("sha256").update(key).digest("hex").slice(0, 32)), key),
+    open: (key) => openLog(folderOf(root, key), key),
     persist: async () => true,
-    async keys() {
-      const folders = (fs.existsSync(root) ? await readdir(root) : []).map((name) => join(root, name, "key"));
-      return (await Promise.all(folders.filter(fs.existsSync).map((path) => readFile(path, "utf8")))).sort();
+    keys: async () => keysIn(await folders()),
+    unsent: async () => keysIn((await folders()).filter((folder) => !isConfirmed(folder))),
+    async erase() {
+      // The directory may hold other files of the app.
+      const own = (await folders()).filter((folder) => folder === folderOf(root, keysIn([folder])[0]!));
+      own.forEach((folder) => fs.rmSync(lock(fs.realpathSync(folder))));
+      for (const folder of own) await rm(folder, { recursive: true, force: true });
     },
   };
+}
+
+function folderOf(root: string, key: string): string {
+  return join(root, createHash("sha256").update(key).digest("hex").slice(0, 32));
 }

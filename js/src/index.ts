@@ -1,10 +1,10 @@
 export { type Change, applyChanges } from "./changes.js";
 export { Client, type ClientEvents, type DocumentOptions, type Options } from "./client.js";
 export type { Collection, CollectionEvents } from "./collection.js";
-export type { Conflict, Document, DocumentEvents, EditOptions, Initial, Peer, Problem, Status, View } from "./document.js";
+export type { Conflict, Document, DocumentEvents, EditOptions, Initial, Peer, Problem, Saved, Status, View } from "./document.js";
 export type { Draft } from "./draft.js";
 export { DvvSet } from "./dvv-set.js";
 export { type Json, type JsonInput, init, initTyped } from "./engine.js";
 export { inIndexedDb } from "./indexed-db.js";
 export type { At, ById, Path, PathOf } from "./paths.js";
-export { type Log, type Storage, type Unread, inMemory } from "./storage.js";
+export { type Log, Overtaken, type Rescued, type Storage, type StorageEvent, type Summary, type Unread, inMemory } from "./storage.js";

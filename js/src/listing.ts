@@ -1,6 +1,6 @@
 /** The stored state of a collection: lines of JSON, each of which changes it. */
 
-import type { Log } from "./storage.js";
+import { type Log, Overtaken } from "./storage.js";
 
 /** A key whose copy must be synced, with a random number that tells one report of it from the next. */
 export type Stale = [key: string, report: number];
@@ -64,8 +64,12 @@ export class Listing {
       const room = replaces ? text.length + REWRITE_BYTES : this.#room - text.length;
       // After a failure the log lacks lines, so the next write replaces it.
       this.#room = 0;
-      await this.log.write(new TextEncoder().encode(text), replaces);
+      await this.log.write(new TextEncoder().encode(text), replaces, { isUnsent: false });
       this.#room = room;
+    } catch (error) {
+      // The stored list is another tab's now, and this one's lines are not in it.
+      if (error instanceof Overtaken) this.#isLoaded = false;
+      throw error;
     } finally {
       this.onChange([...changed]);
     }

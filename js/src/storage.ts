@@ -7,6 +7,33 @@ export interface Unread {
   isWhole: boolean;
   /** False if the log could be a copy or a restored backup. The document then takes a new actor. */
   isOriginal: boolean;
+  /** The copies that holders have rescued. The next write includes them, and so must remove them. */
+  rescued?: Rescued[];
+}
+
+/** A whole log that a holder has stored apart, and the shared log as that holder had last seen it. */
+export interface Rescued {
+  bytes: Uint8Array;
+  base: Uint8Array;
+  /** An unpredictable name. A later copy with the same one includes this one. */
+  holder: string;
+}
+
+/** What is known of a document after a write. */
+export interface Summary {
+  isUnsent: boolean;
+  /** Its value, if that is small and the storage has `value`. */
+  json?: string;
+}
+
+/** Another tab has written to some keys, or the storage was erased. */
+export type StorageEvent = { kind: "write"; keys: string[] } | { kind: "erase" };
+
+/** The error of a write whose holder has lost its turn. Nothing was written. */
+export class Overtaken extends Error {
+  constructor() {
+    super("another tab has taken the turn of this one");
+  }
 }
 
 /** The stored bytes of one document. */
@@ -16,7 +43,12 @@ export interface Log {
   /** Returns the whole log, or else what other holders have written since this one's last read or write. */
   read(isWhole: boolean): Promise<Unread>;
   /** Appends bytes or atomically replaces all, and resolves once they are durable. */
-  write(bytes: Uint8Array, replaces: boolean): Promise<void>;
+  write(bytes: Uint8Array, replaces: boolean, summary?: Summary): Promise<void>;
+  /**
+   * For a log with several holders: stores it apart as this holder has it, with its failed writes and these bytes. That needs no
+   * turn, and begins before the call returns. The holder reads the whole log before it writes again.
+   */
+  rescue?(bytes: Uint8Array, replaces: boolean): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -28,6 +60,14 @@ export interface Storage {
   keys(): Promise<string[]>;
   /** Asks that the logs are kept until the app or its user deletes them, and resolves to whether they will be. */
   persist?(): Promise<boolean>;
+  /** Returns the keys whose last write had unsent edits or no summary. Without it, a client opens every document at its start. */
+  unsent?(): Promise<string[]>;
+  /** Returns the JSON of a key's last summary. */
+  value?(key: string): Promise<string | undefined>;
+  /** For a storage that several clients share: adds a listener, and returns the function that removes it. */
+  watch?(listener: (event: StorageEvent) => void): () => void;
+  /** Removes all logs. */
+  erase?(): Promise<void>;
 }
 
 /** Returns a `Log.exclusive` for a log with one holder. */
@@ -43,12 +83,20 @@ export function inTurn(): Log["exclusive"] {
 /** Storage that is lost when the program ends, for tests. One client may use it at a time. */
 export function inMemory(): Storage {
   const logs = new Map<string, Uint8Array[]>();
+  const unsent = new Set<string>();
   return {
     keys: async () => [...logs.keys()].sort(),
+    unsent: async () => [...unsent],
+    erase: async () => (logs.clear(), unsent.clear()),
     open: async (key) => ({
       exclusive: inTurn(),
       read: async (isWhole) => ({ bytes: concat(isWhole ? (logs.get(key) ?? []) : []), isWhole, isOriginal: false }),
-      write: async (bytes, replaces) => void (replaces ? logs.set(key, [bytes]) : logs.get(key)?.push(bytes)),
+      async write(bytes, replaces, summary) {
+        if (replaces) logs.set(key, [bytes]);
+        else logs.get(key)?.push(bytes);
+        if (summary?.isUnsent === false) unsent.delete(key);
+        else unsent.add(key);
+      },
       close: async () => {},
     }),
   };

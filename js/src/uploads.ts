@@ -2,8 +2,9 @@
 
 import type { Document } from "./document.js";
 
-/** The number of documents that sync at once, besides those that have failed. */
+/** The number of documents that sync at once, besides those that have failed. It grows while they are small. */
 const AT_ONCE = 8;
+const SMALL_AT_ONCE = 256;
 
 /** Gets a copy once it has synced or failed, or the reason that it cannot be opened. */
 export type Download = (document: Document | Error) => Promise<void>;
@@ -17,6 +18,7 @@ export class Uploads {
   readonly #running = new Map<string, () => void>();
   readonly #failed = new Set<string>();
   #isConnected = false;
+  #atOnce = AT_ONCE;
 
   constructor(
     private readonly borrow: Borrow,
@@ -44,7 +46,7 @@ export class Uploads {
 
   #next(): void {
     for (const key of this.#waiting) {
-      if (!this.#isConnected || this.#running.size - this.#failed.size >= AT_ONCE) return;
+      if (!this.#isConnected || this.#running.size - this.#failed.size >= this.#atOnce) return;
       if (!this.#running.has(key)) this.#start(key);
     }
   }
@@ -72,6 +74,7 @@ export class Uploads {
       check();
       await ended;
       await Promise.all(settled);
+      this.#atOnce = document.isSmall ? Math.min(this.#atOnce + 1, SMALL_AT_ONCE) : AT_ONCE;
     };
     const end = (): void => {
       this.#running.delete(key);

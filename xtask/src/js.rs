@@ -42,7 +42,7 @@ pub(crate) fn build(library: Std) -> Outcome {
     build_module(library, "dotted.wasm", "")?;
     build_module(library, "dotted-typed.wasm", "typed")?;
     let mut minify = Command::new(in_root("js/node_modules/.bin/esbuild"));
-    minify.args(["dist/*.js", "--minify", "--allow-overwrite", "--outdir=dist", "--log-level=warning"]);
+    minify.args(["dist/**/*.js", "--minify", "--allow-overwrite", "--outdir=dist", "--log-level=warning"]);
     run(minify.current_dir(in_root("js")))?;
     let packed = in_root("target/npm");
     std::fs::create_dir_all(&packed)?;

@@ -1,0 +1,120 @@
+/** Knows the documents of a storage that have unsent edits, whichever tab has made them, and has them uploaded. */
+
+import type { Document, Saved, Status } from "./document.js";
+import { Emitter } from "./emitter.js";
+
+/** Another tab that is still writing to a document uploads it too. */
+const QUIET_MS = 2_000;
+const WORST_FIRST: Saved[] = ["failed", "saving", "device", "cluster"];
+
+export class Unsent extends Emitter<{ change: undefined }> {
+  /** The keys that may have unsent edits, as far as the storage tells. A copy in memory knows better. */
+  #stored = new Set<string>();
+  readonly #loaded = new Map<string, Document>();
+  /** The copies of deleted documents. Their edits will never be uploaded. */
+  readonly #deleted = new Set<string>();
+  /** The time at which another tab last wrote to each key. */
+  readonly #writtenMs = new Map<string, number>();
+  /** The copies that were closed while the storage was being asked, and whether they had unsent edits. */
+  #closedMeanwhile = new Map<string, boolean>();
+  #checking: Promise<void> = Promise.resolve();
+  #nextCheck?: Promise<void>;
+  #isKnown = false;
+
+  constructor(
+    private readonly list: () => Promise<string[]>,
+    private readonly upload: (key: string) => void,
+  ) {
+    super();
+  }
+
+  /** The keys that may have unsent edits. */
+  get keys(): string[] {
+    return [...new Set([...this.#stored, ...this.#loaded.keys()])].sort();
+  }
+
+  /** Returns whether the storage says that a key may have unsent edits. */
+  isStored(key: string): boolean {
+    return this.#stored.has(key);
+  }
+
+  /** Returns how far the edits of the documents with a prefix have come. */
+  savedOf(prefix: string): Saved {
+    const states = this.#loadedWith(prefix).map((document) => document.saved);
+    if (!this.#isKnown || this.#hasStored(prefix)) states.push("device");
+    return WORST_FIRST.find((state) => states.includes(state)) ?? "cluster";
+  }
+
+  /** Returns the status that the unsent edits of the documents with a prefix amount to. */
+  statusOf(prefix: string): Status {
+    const failed = this.#loadedWith(prefix).find(({ saved, status }) => saved !== "cluster" && status.state === "failed");
+    return failed?.status ?? { state: this.savedOf(prefix) === "cluster" ? "synced" : "syncing" };
+  }
+
+  /** Follows a copy in memory until `release`. */
+  watch(document: Document): void {
+    const onChange = (): void => {
+      if (document.status.state === "deleted") this.#deleted.add(document.key);
+      else if (!document.isClosed) this.#deleted.delete(document.key);
+      this.emit("change", undefined);
+    };
+    this.#loaded.set(document.key, document);
+    document.on("saved", onChange);
+    document.on("status", onChange);
+    onChange();
+  }
+
+  release({ key, unsent }: Document): void {
+    this.#loaded.delete(key);
+    this.#note(key, unsent > 0);
+    this.#closedMeanwhile.set(key, unsent > 0);
+    this.emit("change", undefined);
+  }
+
+  noteWrites(keys: string[]): void {
+    keys.forEach((key) => this.#writtenMs.set(key, Date.now()));
+  }
+
+  /** Asks the storage again, and uploads what no other tab seems to. With `isUrgent` it uploads all. */
+  check(isUrgent = false): Promise<void> {
+    if (isUrgent) this.#writtenMs.clear();
+    // A check that is under way may have asked too early.
+    this.#nextCheck ??= this.#checking.then(() => {
+      const done = this.#check();
+      [this.#checking, this.#nextCheck] = [done.catch(() => {}), undefined];
+      return done;
+    });
+    return this.#nextCheck;
+  }
+
+  async #check(): Promise<void> {
+    this.#closedMeanwhile = new Map();
+    this.#stored = new Set(await this.list());
+    this.#closedMeanwhile.forEach((isUnsent, key) => this.#note(key, isUnsent));
+    this.#isKnown = true;
+    this.#writtenMs.forEach((ms, key) => Date.now() - ms > QUIET_MS && this.#writtenMs.delete(key));
+    const checks = [];
+    for (const key of this.#stored) {
+      const document = this.#loaded.get(key);
+      // The word of the other tab's write may have been lost with that tab.
+      if (document?.saved === "cluster" && !this.#writtenMs.has(key)) checks.push(document.summarize().catch(() => {}));
+      else if (!document && !this.#writtenMs.has(key) && !this.#deleted.has(key)) this.upload(key);
+    }
+    await Promise.all(checks);
+    this.emit("change", undefined);
+  }
+
+  #note(key: string, isUnsent: boolean): void {
+    if (isUnsent) this.#stored.add(key);
+    else this.#stored.delete(key);
+  }
+
+  #loadedWith(prefix: string): Document[] {
+    return [...this.#loaded.values()].filter(({ key }) => key.startsWith(prefix) && !this.#deleted.has(key));
+  }
+
+  #hasStored(prefix: string): boolean {
+    for (const key of this.#stored) if (key.startsWith(prefix) && !this.#loaded.has(key) && !this.#deleted.has(key)) return true;
+    return false;
+  }
+}
