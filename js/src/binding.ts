@@ -2,14 +2,18 @@
 
 import { type Change, valueAt } from "./changes.js";
 import type { Document, Peer } from "./document.js";
+import type { Draft } from "./draft.js";
 import type { Json } from "./engine.js";
 import type { AnyPath } from "./paths.js";
+import { Place } from "./place.js";
 
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
   name?: string;
   /** Called when an edit fails, after which the editor shows an open document again. The default is `console.error`. */
   onError?: (error: unknown) => void;
+  /** @internal Whether the path is to be taken as it is given, and not to follow its record, for now. */
+  isLiteral?: () => boolean;
 }
 
 /** The replacement of a range, in UTF-16 code units. */
@@ -81,6 +85,7 @@ let lastGroup = 0;
 /** Keeps an editor and a text equal, and exchanges carets through the member `caret` of the presence. */
 export class Binding {
   readonly #stops: (() => void)[];
+  readonly #place: Place;
   readonly #timers = new Map<string, ReturnType<typeof setTimeout>>();
   /** What this binding is doing while it gets a change. */
   #doing?: "edit" | "undo";
@@ -92,10 +97,11 @@ export class Binding {
 
   constructor(
     private readonly document: Document,
-    private readonly path: AnyPath,
+    path: AnyPath,
     private readonly editor: Editor,
     private readonly options: BindingOptions,
   ) {
+    this.#place = new Place(document, path);
     this.#stops = [
       document.on("change", (changes) => changes.forEach((change) => this.#follow(change))),
       document.on("peers", () => this.#showCarets()),
@@ -113,23 +119,28 @@ export class Binding {
     const continues = isKeystroke && inserts === this.#group.inserts && ends.includes(this.#group.index);
     const name = continues || joins ? this.#group.name : `binding ${++lastGroup}`;
     this.#group = { name, inserts, index: isKeystroke ? first.index + first.inserted.length : -1 };
-    this.#as("edit", () =>
-      this.document.edit((draft) => splices.forEach((it) => draft.splice(this.path, it.index, it.removed, it.inserted)), { group: name, origin: this }),
-    );
+    const { path, name: scope } = this.#place;
+    const change = (draft: Draft): void => {
+      if (!path) throw new Error("the record of this text is gone");
+      splices.forEach((it) => draft.splice(path, it.index, it.removed, it.inserted));
+    };
+    this.#as("edit", () => this.document.edit(change, { group: name, scope, origin: this }));
+    this.#whileOpen(() => this.#place.noteText());
     this.#showCarets();
   }
 
   revert(operation: "undo" | "redo"): void {
-    this.#as("undo", () => this.document[operation]());
+    this.#as("undo", () => this.document[operation]({ scope: this.#place.name }));
   }
 
   /** Shows the editor's selection to the others. */
   select(): void {
     this.#soon("presence", PRESENCE_MS, () => {
       const { anchor, head } = this.editor.selection();
-      const cursors = { anchor: this.document.cursor(this.path, anchor), head: this.document.cursor(this.path, head) };
+      const { path, named } = this.#place;
+      const cursors = path && { anchor: this.document.cursor(path, anchor), head: this.document.cursor(path, head) };
       // A presence that does not fit is no reason to stop typing.
-      mergePresence(this.document, { caret: { path: this.path, name: this.options.name, ...cursors } }).catch(() => {});
+      mergePresence(this.document, { caret: { path: named, name: this.options.name, ...cursors } }).catch(() => {});
     });
   }
 
@@ -140,7 +151,9 @@ export class Binding {
     queueMicrotask(() => {
       this.#isStale = false;
       this.#whileOpen(() => {
-        const text = this.document.get(this.path);
+        if (this.options.isLiteral?.()) this.#place.reset();
+        else this.#place.find();
+        const text = this.#place.path && this.document.get(this.#place.path);
         const splice = difference(this.editor.text(), typeof text === "string" ? text : "");
         if (splice.removed > 0 || splice.inserted) this.editor.splice(splice, false);
         this.#showCarets();
@@ -162,11 +175,10 @@ export class Binding {
   }
 
   #follow(change: Change): void {
-    if (!change.path.every((key, depth) => key === this.path[depth] || typeof this.path[depth] === "object")) return;
-    const isOwn = change.origin === this;
-    // A change names a record by its index, so it may be another record's.
-    if (!isOwn && this.path.some((key) => typeof key === "object")) return this.refresh();
-    if (change.kind !== "text" || change.path.length < this.path.length || (isOwn && this.#doing !== "edit")) return this.refresh();
+    if (change.kind !== "text") return void (this.#place.follow(change) && this.refresh());
+    const [{ path }, isOwn] = [this.#place, change.origin === this];
+    if (path?.length !== change.path.length || !change.path.every((key, depth) => key === path[depth])) return;
+    if (isOwn && this.#doing !== "edit") return this.refresh();
     if (isOwn || this.#isStale) return;
     const splice = { index: change.index, removed: change.removed.length, inserted: change.inserted };
     if (splice.index < this.#group.index) this.#group.index += splice.inserted.length - splice.removed;
@@ -183,7 +195,7 @@ export class Binding {
   }
 
   #isHere(presence: Json): boolean {
-    return JSON.stringify(valueAt(presence, ["caret", "path"])) === JSON.stringify(this.path);
+    return JSON.stringify(valueAt(presence, ["caret", "path"])) === JSON.stringify(this.#place.named);
   }
 
   #showCarets(): void {
@@ -194,7 +206,8 @@ export class Binding {
   #caretOf({ id, user, state }: Peer): Caret | undefined {
     const [anchor, head] = ["anchor", "head"].map((end) => {
       try {
-        return this.#isHere(state) ? this.document.indexOf(this.path, valueAt(state, ["caret", end]) as string) : undefined;
+        const { path } = this.#place;
+        return path && this.#isHere(state) ? this.document.indexOf(path, valueAt(state, ["caret", end]) as string) : undefined;
       } catch {
         return undefined;
       }

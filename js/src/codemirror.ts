@@ -73,8 +73,8 @@ function send(binding: Binding, update: ViewUpdate): void {
 }
 
 /**
- * Returns the extension that makes an editor show and edit a text, with the carets of other users. Undo and redo are the
- * document's, so leave CodeMirror's `history` out.
+ * Returns the extension that makes an editor show and edit a text, with the carets of other users. It has its own undo
+ * and redo, so leave CodeMirror's `history` out.
  */
 export function sharedText<T, const P extends PathOf<T>>(document: Document<T>, path: PathTo<T, P, string>, options: BindingOptions = {}): Extension {
   const plugin = ViewPlugin.define((view) => {

@@ -84,10 +84,24 @@ function read(bytes: Uint8Array, start: number, end: number): string {
   return text;
 }
 
-async function download(url: URL): Promise<BufferSource> {
-  const response = await fetch(url);
-  if (!response.ok) throw new Error(`cannot load ${response.url}: ${response.status}`);
-  return response.arrayBuffer();
+/** Returns the bytes at a URL if they are WebAssembly. The server of a single-page app answers any other path with its page. */
+async function fetchModule(url: URL | string): Promise<ArrayBuffer | undefined> {
+  const bytes = await (await fetch(url)).arrayBuffer();
+  return decoder.decode(bytes.slice(0, 4)) === "\0asm" ? bytes : undefined;
+}
+
+/** Vite's development server before version 8 moves this script, but not the modules. It can be asked for them by name. */
+async function askVite(name: string): Promise<ArrayBuffer | undefined> {
+  const base = /^(.*?\/)(@fs|node_modules|\.vite)\//.exec(import.meta.url)?.[1];
+  const source = base && (await (await fetch(`${base}@id/dotted-client/${name}?import&url`)).text());
+  const path = /^export default "(.*)"/.exec(source ?? "")?.[1];
+  return path ? fetchModule(new URL(path, base)) : undefined;
+}
+
+async function download(url: URL, name: string): Promise<BufferSource> {
+  const bytes = (await fetchModule(url)) ?? (await askVite(name));
+  if (!bytes) throw new Error(`${url} is not ${name}: have your bundler copy that file, or pass its bytes to init`);
+  return bytes;
 }
 
 /** One WebAssembly module. */
@@ -109,7 +123,7 @@ export class Engine {
   /** Loads the module, once. */
   load(bytes?: BufferSource): Promise<void> {
     const load = async (): Promise<void> => {
-      const { instance } = await WebAssembly.instantiate(bytes ?? (await Engine.read(this.url())));
+      const { instance } = await WebAssembly.instantiate(bytes ?? (await Engine.read(this.url(), this.name)));
       this.#module = instance.exports as unknown as Exports;
       this.#module.start();
     };

@@ -8,7 +8,7 @@ import { Client } from "./client.js";
 import { Engine, init } from "./engine.js";
 
 Client.fallback = WebSocket as unknown as typeof Client.fallback;
-Engine.read = readFile;
+Engine.read = (url) => readFile(url);
 await init();
 
 export { inDirectory } from "./files.js";

@@ -1,12 +1,13 @@
-/** Hooks for React 18 and later. Each takes a document that may still be opening. */
+"use client";
+/** Hooks for React 18 and later. Each takes a client, a key or a document that may not be there yet, as on a server. */
 
-import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
+import { type ReactElement, type ReactNode, createContext, createElement, useCallback, useContext, useEffect, useRef, useState, useSyncExternalStore } from "react";
 
 import { type BindingOptions, mergePresence } from "./binding.js";
 import { valueAt } from "./changes.js";
 import type { Client, DocumentOptions } from "./client.js";
 import type { Collection } from "./collection.js";
-import type { Document, DocumentEvents, Peer, Status } from "./document.js";
+import type { Conflict, Document, Peer, Saved, Status } from "./document.js";
 import type { Json } from "./engine.js";
 import type { At, Path, PathOf, PathTo } from "./paths.js";
 import { bindTextarea } from "./textarea.js";
@@ -20,68 +21,167 @@ function useLatest<V>(value: V): { readonly current: V } {
   return latest;
 }
 
-function useDocumentState<T, V>(document: Document<T> | undefined, event: keyof DocumentEvents, read: () => V): V {
-  const subscribe = useCallback((notify: () => void) => document?.on(event, notify) ?? (() => {}), [document, event]);
+/** Anything with events. */
+interface Source<Name extends string> {
+  on(name: Name, listener: () => void): () => void;
+}
+
+function useSource<Name extends string, V>(source: Source<Name> | undefined, event: Name, read: () => V): V {
+  const subscribe = useCallback((notify: () => void) => source?.on(event, notify) ?? (() => {}), [source, event]);
   return useSyncExternalStore(subscribe, read, read);
+}
+
+/** A way to open something, and to release it. */
+type Opening<V> = () => { opened: Promise<V>; release?(): void };
+
+/** Returns what was opened for these dependencies, or `undefined` until then. A failure goes to the nearest error boundary. */
+function useOpened<V>(open: Opening<V> | undefined, one: unknown, other?: unknown): V | undefined {
+  const [state, setState] = useState<{ one: unknown; other: unknown; value?: V; error?: unknown }>();
+  const latest = useLatest(open);
+  useEffect(() => {
+    const opening = latest.current?.();
+    let isMounted = true;
+    opening?.opened.then(
+      (value) => isMounted && setState({ one, other, value }),
+      (error: unknown) => isMounted && setState({ one, other, error }),
+    );
+    return () => ((isMounted = false), setState(undefined), opening?.release?.());
+  }, [one, other, latest]);
+  if (!open || !state || state.one !== one || state.other !== other) return undefined;
+  if (!state.value) throw state.error;
+  return state.value;
+}
+
+const ClientContext = createContext<Client | undefined>(undefined);
+
+export interface ClientProviderProps {
+  /**
+   * A client, or a function that opens one. That is called in the browser only, and its client is closed when the provider
+   * unmounts. For another user, give the provider another `key`.
+   */
+  client: Client | (() => Promise<Client>) | undefined;
+  children?: ReactNode;
+}
+
+/** Gives the hooks inside it their client. */
+export function ClientProvider({ client, children }: ClientProviderProps): ReactElement {
+  const isOpener = typeof client === "function";
+  const open: Opening<Client> = () => {
+    const opened = (client as () => Promise<Client>)();
+    return { opened, release: () => void opened.then((it) => it.close()).catch(() => {}) };
+  };
+  const opened = useOpened(isOpener ? open : undefined, isOpener);
+  return createElement(ClientContext.Provider, { value: isOpener ? opened : client }, children);
+}
+
+/** Returns the provider's client, or `undefined` while it opens. */
+export function useClient(): Client | undefined {
+  return useContext(ClientContext);
+}
+
+/** A key or a prefix, or nothing while it is not known. */
+type Name = string | null | undefined;
+
+/** Returns the arguments of a hook, with the provider's client unless they begin with one. An erased client counts as none. */
+function useArguments(given: unknown[]): [Client | undefined, string | undefined, unknown] {
+  const provided = useClient();
+  const hasClient = given[0] ? typeof given[0] === "object" : typeof given[1] === "string" || given.length > 2;
+  const [client, name, options] = (hasClient ? given : [provided, ...given]) as [Client | undefined, Name, unknown];
+  const isErased = useSource(client, "erased", () => client?.isErased);
+  return [isErased ? undefined : client, name ?? undefined, options];
 }
 
 /**
  * Returns a key's document, or `undefined` while it opens. Components share it, and it closes after the last has unmounted.
  * If it cannot be opened, the error goes to the nearest error boundary.
  */
-export function useDocument<T = Json>(client: Client, key: string, options: DocumentOptions<T> = {}): Document<T> | undefined {
-  const [opened, setOpened] = useState<{ client: Client; key: string; document?: Document<T>; error?: unknown }>();
-  const latest = useLatest(options);
-  useEffect(() => {
-    const { document, release } = client.acquire<T>(key, latest.current);
-    let isMounted = true;
-    document.then(
-      (document) => isMounted && setOpened({ client, key, document }),
-      (error: unknown) => isMounted && setOpened({ client, key, error }),
-    );
-    return () => ((isMounted = false), setOpened(undefined), release());
-  }, [client, key, latest]);
-  if (opened?.client !== client || opened.key !== key) return undefined;
-  if (!opened.document) throw opened.error;
-  return opened.document;
+export function useDocument<T = Json>(key: Name, options?: DocumentOptions<T>): Document<T> | undefined;
+export function useDocument<T = Json>(client: Client | undefined, key: Name, options?: DocumentOptions<T>): Document<T> | undefined;
+export function useDocument<T>(...given: unknown[]): Document<T> | undefined {
+  const [client, key, options] = useArguments(given);
+  const open: Opening<Document<T>> = () => {
+    const { document, release } = client!.acquire<T>(key!, (options ?? {}) as DocumentOptions<T>);
+    return { opened: document, release };
+  };
+  return useOpened(client && key !== undefined ? open : undefined, client, key);
 }
 
 /** Returns the value at a path, or the whole value. The component renders again only when that part changes. Do not modify it. */
 export function useValue<T>(document: Document<T> | undefined): T | null | undefined;
 export function useValue<T, const P extends PathOf<T>>(document: Document<T> | undefined, path: P): At<T, P> | undefined;
 export function useValue<T>(document: Document<T> | undefined, path: Path = []): unknown {
-  return useDocumentState(document, "change", () => valueAt(document?.snapshot, path));
+  return useSource(document, "change", () => valueAt(document?.snapshot, path));
+}
+
+/** Returns a document's conflicts. Each change costs a search of the whole document. */
+export function useConflicts<T>(document: Document<T> | undefined): readonly Conflict[] {
+  const [found, setFound] = useState<{ document: Document<T>; all: Conflict[] }>();
+  useEffect(() => {
+    if (!document) return;
+    const search = (): void => {
+      const all = document.isClosed ? [] : document.allConflicts();
+      setFound((old) => (old?.document === document && JSON.stringify(old.all) === JSON.stringify(all) ? old : { document, all }));
+    };
+    search();
+    return document.on("change", search);
+  }, [document]);
+  return found && found.document === document ? found.all : NONE;
 }
 
 export function useStatus<T>(source: Document<T> | Collection<T> | undefined): Status {
-  return useDocumentState(source as Document<T> | undefined, "status", () => source?.status ?? OFFLINE);
+  return useSource(source as Source<"status"> | undefined, "status", () => source?.status ?? OFFLINE);
+}
+
+/** Returns how far the edits of a client, a collection or a document have come, or `undefined` while that opens. */
+export function useSaved<T>(source: Client | Collection<T> | Document<T> | undefined): Saved | undefined {
+  return useSource(source as Source<"saved"> | undefined, "saved", () => source?.saved);
 }
 
 /**
  * Returns the collection with a prefix and its keys, which are empty while it opens. It stays open after the component has
  * unmounted. If it cannot be opened, the error goes to the nearest error boundary.
  */
-export function useCollection<T = Json>(client: Client, prefix: string): { collection?: Collection<T>; keys: readonly string[] } {
-  const [opened, setOpened] = useState<{ client: Client; prefix: string; collection?: Collection<T>; error?: unknown }>();
+export function useCollection<T = Json>(prefix: Name): { collection?: Collection<T>; keys: readonly string[] };
+export function useCollection<T = Json>(client: Client | undefined, prefix: Name): { collection?: Collection<T>; keys: readonly string[] };
+export function useCollection<T>(...given: unknown[]): { collection?: Collection<T>; keys: readonly string[] } {
+  const [client, prefix] = useArguments(given);
+  const open: Opening<Collection<T>> = () => ({ opened: client!.collection<T>(prefix!) });
+  const collection = useOpened(client && prefix !== undefined ? open : undefined, client, prefix);
+  return { collection, keys: useSource(collection, "change", () => collection?.keys ?? NONE) };
+}
+
+/** Returns the keys and values of all documents of a collection, for a list that is sorted or filtered. None is opened. */
+export function useItems<T>(collection: Collection<T> | undefined): readonly (readonly [key: string, value: T])[] {
+  const [loaded, setLoaded] = useState<{ collection: Collection<T>; items: [string, T][] }>();
   useEffect(() => {
-    let isMounted = true;
-    client.collection<T>(prefix).then(
-      (collection) => isMounted && setOpened({ client, prefix, collection }),
-      (error: unknown) => isMounted && setOpened({ client, prefix, error }),
-    );
-    return () => void (isMounted = false);
-  }, [client, prefix]);
-  const current = opened?.client === client && opened.prefix === prefix ? opened : undefined;
-  const collection = current?.collection;
-  const keys = useDocumentState(collection as Document<T> | undefined, "change", () => collection?.keys ?? NONE);
-  if (current && !collection) throw current.error;
-  return { collection, keys };
+    if (!collection) return;
+    const [values, stale] = [new Map<string, T | undefined>(), new Set<string>()];
+    let [isMounted, isLoading] = [true, false];
+    const load = async (keys: readonly string[]): Promise<void> => {
+      keys.forEach((key) => stale.add(key));
+      if (isLoading) return;
+      isLoading = true;
+      while (stale.size > 0 && isMounted) {
+        const next = [...stale];
+        stale.clear();
+        await Promise.all(next.map((key) => collection.get(key).then((value) => values.set(key, value), console.error)));
+        const items = collection.keys.map((key) => [key, values.get(key)]).filter(([, value]) => value !== undefined);
+        if (isMounted) setLoaded({ collection, items: items as [string, T][] });
+      }
+      isLoading = false;
+    };
+    const stop = collection.on("change", (keys) => void load(keys));
+    void load(collection.keys);
+    return () => ((isMounted = false), stop());
+  }, [collection]);
+  return loaded && loaded.collection === collection ? loaded.items : NONE;
 }
 
 /** Returns the value of one document of a collection, or `undefined` while it loads. The document is not opened. */
-export function useItem<T>(collection: Collection<T> | undefined, key: string): T | undefined {
+export function useItem<T>(collection: Collection<T> | undefined, key: Name): T | undefined {
   const [loaded, setLoaded] = useState<{ key: string; value?: T }>();
   useEffect(() => {
+    if (key === undefined || key === null) return;
     let loads = 0;
     const load = (): void => {
       const own = ++loads;
@@ -91,7 +191,7 @@ export function useItem<T>(collection: Collection<T> | undefined, key: string): 
     load();
     return () => ((loads += 1), stop?.());
   }, [collection, key]);
-  return loaded?.key === key ? loaded.value : undefined;
+  return collection && loaded && loaded.key === key ? loaded.value : undefined;
 }
 
 /** Returns the other devices. While the component is mounted, they see the members of `own` in this device's presence. */
@@ -104,7 +204,7 @@ export function usePresence<T>(document: Document<T> | undefined, own: Record<st
     merge(members);
     return () => merge(Object.fromEntries(Object.keys(members).map((name) => [name, undefined])));
   }, [document, json]);
-  return useDocumentState(document, "peers", () => document?.peers ?? NONE);
+  return useSource(document, "peers", () => document?.peers ?? NONE);
 }
 
 /** Returns the `ref` that binds a textarea to a text. The textarea needs no `value` and no `onChange`, and is read-only until the document is open. */
@@ -122,7 +222,11 @@ export function useTextarea<T, const P extends PathOf<T>>(
       return () => void (area.readOnly = readOnly);
     }
     const onError = (error: unknown): void => (latest.current.onError ?? console.error)(error);
-    return document && area ? bindTextarea(document as unknown as Document, JSON.parse(json) as Path, area, { name, onError }) : undefined;
+    if (!document || !area) return;
+    const path = JSON.parse(json) as Path;
+    // The rest of a component that names a record by its index shows whichever is there.
+    const isLiteral = path.some((key) => typeof key === "number") ? () => !area.matches(":focus") : undefined;
+    return bindTextarea(document as unknown as Document, path, area, { name, onError, isLiteral });
   }, [document, area, json, name, latest]);
   return setArea;
 }

@@ -161,6 +161,7 @@ export function bindTextarea<T, const P extends PathOf<T>>(
   for (const name of ["focus", "input", "keyup", "pointerup", "select", "selectionchange"] as const) {
     on(name, () => area.matches(":focus") && binding.select());
   }
+  on("blur", () => options.isLiteral && binding.refresh());
   on("scroll", () => editor.overlay.scroll());
   resizes.observe(area);
   return () => (ended.abort(), resizes.disconnect(), binding.close(), editor.overlay.show([]));
