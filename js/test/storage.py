@@ -1,14 +1,13 @@
-"""IndexedDB storage in Chromium: that of release 0.2.0 opens, and edits outlast a closed or cleared database.
+"""IndexedDB storage in Chromium: that of release 0.2.0 opens, edits outlast a closed or cleared database, and
+not a deleted one.
 
     python3 test/storage.py SYNC_URL
 """
 import pathlib
-import re
-import shutil
-import subprocess
 import sys
 
 from playwright.sync_api import sync_playwright
+from support import launch, serve_package
 
 STORE_RELEASED = """async (bytes) => {
     const request = indexedDB.open("app", 1);
@@ -18,7 +17,7 @@ STORE_RELEASED = """async (bytes) => {
     request.result.close();
 }"""
 OPEN = """async (url) => {
-    const { Client, inIndexedDb } = await import("dotted-client");
+    const { Client, inIndexedDb } = await import("/index.js");
     const open = indexedDB.open.bind(indexedDB);
     indexedDB.open = (...given) => (window.opened = open(...given));
     navigator.storage.persist = async () => (window.hasAsked = true);
@@ -38,6 +37,7 @@ def play(page, address):
     (log,) = pathlib.Path("test/released/9bbccc8").glob("*/replica")
     page.evaluate(STORE_RELEASED, list(log.read_bytes()))
     assert reopen() == [{"count": 3, "note": "é🦀"}, True, True]
+    assert page.evaluate("client.unsent().then((unsent) => [client.saved, ...unsent.keys()])") == ["device", "released"]
 
     page.evaluate("opened.result.close()")
     assert page.evaluate(ADD) == 4
@@ -47,14 +47,12 @@ def play(page, address):
     assert reopen()[0] == {"count": 5, "note": "é🦀"}
     page.evaluate("client.setOnline(true), doc.synced()")
 
+    other = page.context.new_page()
+    other.goto(address)
+    other.evaluate("new Promise((resolve) => (indexedDB.deleteDatabase('app').onsuccess = resolve))")
+    assert page.evaluate(f"{ADD}.then(() => 'stored', () => client.isErased)") is True
+    assert page.evaluate("indexedDB.databases()") == []
+
 
 with sync_playwright() as playwright:
-    site = subprocess.Popen(["node", "examples/shopping/serve.js", "0"], stdout=subprocess.PIPE, text=True)
-    try:
-        tab = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
-        # Of the example, only its import map is needed.
-        tab.route("**/app.js", lambda route: route.fulfill(body="", content_type="text/javascript"))
-        play(tab, re.search(r"http://\S+/", site.stdout.readline()).group())
-    finally:
-        site.terminate()
-        site.wait()
+    play(launch(playwright).new_context().new_page(), serve_package())

@@ -319,7 +319,14 @@ fn the_npm_package_works_in_node() {
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
     stdout_of(
         &in_package("node")
-            .args(["--test", "test/node.js", "test/editing.js", "test/collections.js", "test/panic.js"])
+            .args([
+                "--test",
+                "test/node.js",
+                "test/editing.js",
+                "test/collections.js",
+                "test/saving.js",
+                "test/panic.js",
+            ])
             .envs(settings)
             .output()
             .unwrap(),
@@ -328,16 +335,16 @@ fn the_npm_package_works_in_node() {
 
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
-fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
+fn the_example_board_works_in_three_browsers_while_one_is_offline_and_a_node_is_killed() {
     let port = three_free_ports().to_string();
-    stdout_of(&in_package("python3").args(["test/shopping.py", dotted_path(), &port]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/board.py", dotted_path(), &port]).output().unwrap());
 }
 
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn three_browsers_type_into_one_note_while_one_is_offline_and_a_node_is_killed() {
     let port = three_free_ports().to_string();
-    stdout_of(&in_package("python3").args(["test/notes.py", dotted_path(), &port]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/editors.py", dotted_path(), &port]).output().unwrap());
 }
 
 #[test]
@@ -345,4 +352,27 @@ fn three_browsers_type_into_one_note_while_one_is_offline_and_a_node_is_killed()
 fn a_page_keeps_its_edits_when_the_browser_closes_or_clears_its_storage() {
     let node = in_memory(&HTTP);
     stdout_of(&in_package("python3").args(["test/storage.py", &url(&node)]).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn edits_of_tabs_that_stall_reload_and_close_reach_the_cluster_once() {
+    let node = in_memory(&HTTP);
+    for seed in seeds::range(2) {
+        stdout_of(&in_package("python3").args(["test/tabs.py", &url(&node), &seed.to_string(), "1"]).output().unwrap());
+    }
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn bound_textarea_follows_its_record_and_a_page_reconnects_when_the_network_returns() {
+    let node = in_memory(&HTTP);
+    stdout_of(&in_package("python3").args(["test/bindings.py", &url(&node)]).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn the_npm_package_starts_under_vite_with_no_setting() {
+    let package = format!("../target/npm/dotted-client-{}.tgz", env!("CARGO_PKG_VERSION"));
+    stdout_of(&in_package("python3").args(["test/vite.py", &package, "6", "7", "8"]).output().unwrap());
 }

@@ -1,4 +1,4 @@
-// Gives the notes a feed, bundles the example and serves it: node serve.js [PORT [HTTP PORT OF A NODE]]
+// Gives the notes a feed, bundles the app and serves it: node serve.js [PORT [HTTP PORT OF A NODE]]
 
 import { fileURLToPath } from "node:url";
 

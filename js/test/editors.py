@@ -1,21 +1,14 @@
-"""The shared note in three browsers, against the demo: all type at once, one goes offline, and a node is killed.
+"""The editor bindings in three browsers, against the demo: all type at once, one goes offline, and a node is killed.
 
-python3 test/notes.py DOTTED PORT [screenshot]
+python3 test/editors.py DOTTED PORT
 """
 
 import asyncio
-import base64
 import json
-import os
-import re
-import shutil
-import signal
-import subprocess
 import sys
-import tempfile
-import time
 
 from playwright.async_api import async_playwright, expect
+from support import Demo, demo_with_site, launch
 
 dotted, port = sys.argv[1], int(sys.argv[2])
 expect.set_options(timeout=60_000)
@@ -24,15 +17,8 @@ LINES = {
     "bob": "PACK MY BOX WITH FIVE DOZEN LIQUOR JUGS, <b>PLEASE</b>.",
     "cleo": "Sphinx of black quartz, judge my vow: ça va très bien 😀",
 }
-
-
-def redis(node, *words):
-    done = subprocess.run(["redis-cli", "-p", str(port + node), *words], capture_output=True, text=True, check=False)
-    return done.stdout.strip()
-
-
-def kill(node):
-    os.kill(int(re.search(r"process_id:(\d+)", redis(node, "INFO", "server")).group(1)), signal.SIGKILL)
+demo = Demo(port)
+redis, kill = demo.redis, demo.kill
 
 
 async def until(pages, lines=None, title=None):
@@ -55,15 +41,6 @@ async def until(pages, lines=None, title=None):
     stored = json.loads(redis(2, "JSON.GET", "note:{team}:shared"))
     assert lines in (None, stored["body"].split("\n")), stored
     assert title in (None, stored["title"].replace("\r", "␍")), stored
-
-
-async def side_by_side(browser, pages, path):
-    shots = [base64.b64encode(await page.screenshot()).decode() for page in pages]
-    sheet = await browser.new_page(viewport={"width": 1128, "height": 356})
-    frame = "border:1px solid #c5ccd6;border-radius:8px;margin:7px"
-    images = "".join(f'<img style="{frame}" src="data:image/png;base64,{shot}">' for shot in shots)
-    await sheet.set_content(f'<body style="margin:0;display:flex">{images}')
-    await sheet.screenshot(path=path)
 
 
 async def press(page, *keys):
@@ -184,7 +161,7 @@ async def list_notes(tabs, window):
 async def play(address):
     errors = []
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        browser = await launch(playwright)
 
         async def window(user, context=None):
             page = await (context or await browser.new_context(viewport={"width": 360, "height": 340})).new_page()
@@ -197,10 +174,6 @@ async def play(address):
         pages = [await window(user) for user in LINES]
         lines = await type_together(pages)
         await edit_the_title(pages)
-        if len(sys.argv) > 3:
-            await pages[1].get_by_label("body").press("Control+Shift+ArrowLeft")
-            await asyncio.sleep(1)
-            await side_by_side(browser, pages, sys.argv[3])
         await undo_and_compose(pages, lines)
         tabs = [pages[0], await window("ann", pages[0].context)]
         await type_in_two_tabs(tabs)
@@ -208,18 +181,5 @@ async def play(address):
     assert not errors, errors
 
 
-with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data:
-    demo = subprocess.Popen([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL)
-    processes = [demo]
-    try:
-        while redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
-            assert demo.poll() is None
-            time.sleep(0.1)
-        command = ["node", "examples/notes/serve.js", "0", str(port + 1000)]
-        site = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        processes.append(site)
-        asyncio.run(play(re.search(r"http://\S+/", site.stdout.readline()).group()))
-    finally:
-        for process in processes:
-            process.terminate()
-            process.wait()
+with demo_with_site(dotted, port, "test/editors/serve.js") as (_, address):
+    asyncio.run(play(address))

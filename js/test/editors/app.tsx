@@ -1,4 +1,4 @@
-/** Notes that several people edit at once. Start `dotted demo`, and then `npm run example`. */
+/** The app that `editors.py` types in: a textarea and CodeMirror, with hooks that are given their client. */
 
 import { defaultKeymap } from "@codemirror/commands";
 import { EditorView, keymap } from "@codemirror/view";

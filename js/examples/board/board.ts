@@ -1,0 +1,44 @@
+/** The data of a board, and its edits. */
+
+import type { Draft } from "dotted-client";
+
+export const COLUMNS = { todo: "To do", doing: "Doing", done: "Done" } as const;
+export type Column = keyof typeof COLUMNS;
+
+export interface Card {
+  id: string;
+  /** A plain string, so that two new titles are a conflict. */
+  title: string;
+  /** A text, which people type in together. */
+  notes: string;
+}
+
+export type Board = { title: string } & Record<Column, Card[]>;
+
+/** The hash tag keeps the boards in one partition, so that their cursor is small. */
+export const PREFIX = "board:{team}:";
+
+export function columns(): Column[] {
+  return Object.keys(COLUMNS) as Column[];
+}
+
+export function newBoard(draft: Draft<Board>): void {
+  draft.set([], { title: "", todo: [], doing: [], done: [] });
+  draft.setText(["title"], "");
+}
+
+export function addCard(draft: Draft<Board>, column: Column, title: string): void {
+  const id = crypto.randomUUID();
+  draft.push([column], { id, title, notes: "" });
+  draft.setText([column, { id }, "notes"], "");
+}
+
+export function columnOf(board: Board, id: string | undefined): Column | undefined {
+  return columns().find((column) => board[column].some((card) => card.id === id));
+}
+
+/** Moves a card before another, or to the end of a column. What others type in it meanwhile follows. */
+export function moveCard(draft: Draft<Board>, board: Board, id: string, to: Column, before?: string): void {
+  const from = columnOf(board, id);
+  if (from && id !== before) draft.moveTo([from, { id }], [to, before === undefined ? board[to].length : { id: before }]);
+}

@@ -1,0 +1,126 @@
+"""The example in three browsers, against the demo: one goes offline, a node is killed, and a conflict is resolved.
+
+python3 test/board.py DOTTED PORT [screenshot]
+"""
+
+import json
+import sys
+
+from playwright.sync_api import expect, sync_playwright
+from support import demo_with_site, launch, side_by_side
+
+expect.set_options(timeout=60_000)
+SAVED, ON_DEVICE = "All changes saved", "Saved on this device"
+
+
+def column(page, name):
+    return page.get_by_role("region", name=name)
+
+
+def card(page, title):
+    return page.locator(".card", has_text=title)
+
+
+def until(pages, status=SAVED, **columns):
+    for page in pages:
+        for name, titles in columns.items():
+            expect(column(page, {"todo": "To do"}.get(name, name)).locator(".card")).to_have_text(titles)
+        expect(page.get_by_role("status")).to_have_text(status)
+
+
+def enter(field, text):
+    field.fill(text)
+    field.press("Enter")
+
+
+def create_boards(pages):
+    ann = pages[0]
+    for count, title in enumerate(["Website", "<b>Hiring</b>", "Launch"], 1):
+        ann.get_by_role("button", name="New board").click()
+        expect(ann.locator("nav [aria-current]")).to_have_count(count)
+        expect(ann.locator("nav [aria-current=true]")).to_have_text("Untitled")
+        ann.get_by_label("Board title").fill(title)
+    for title in ["Write the post", "Record a demo", "Pick a date", "Book a room"]:
+        enter(column(ann, "To do").get_by_label("Add a card"), title)
+    for page in pages:
+        expect(page.locator("nav [aria-current]")).to_have_text(["<b>Hiring</b>", "Launch", "Website"])
+        page.get_by_role("button", name="Launch").click()
+    card(ann, "Book a room").drag_to(column(ann, "Done"))
+    until(pages, todo=["Write the post", "Record a demo", "Pick a date"], Done=["Book a room"])
+
+
+def part_and_meet(pages, demo, on_conflict):
+    ann, bob, cleo = pages
+    cleo.get_by_role("switch").uncheck()
+    demo.kill(0)
+    for page, title in [(ann, "Launch on Monday"), (cleo, "Launch on Friday")]:
+        card(page, "Pick a date").click()
+        enter(page.get_by_label("Card title"), title)
+    for page in pages:
+        card(page, "Write the post").click()
+    cleo.get_by_label("Notes").press_sequentially("Add screenshots.")
+    bob.get_by_label("Notes").press_sequentially("Start with ")
+    # The card moves while its notes are typed in, online and offline.
+    ann.get_by_label("Column").select_option("doing")
+    until([ann, bob], Doing=["Write the post"])
+    bob.keyboard.type("the story. ")
+    expect(ann.get_by_label("Notes")).to_have_value("Start with the story. ")
+    until([cleo], ON_DEVICE, Doing=[])
+    cleo.get_by_role("switch").check()
+    until(pages, Doing=["Write the post"])
+    for page in pages:
+        expect(page.get_by_role("alert").get_by_role("button")).to_have_count(2)
+    notes = ann.get_by_label("Notes").input_value()
+    assert notes in ("Start with the story. Add screenshots.", "Add screenshots.Start with the story. "), notes
+    on_conflict()
+    bob.get_by_role("alert").get_by_role("button", name="Launch on Monday").click()
+    until(pages, todo=["Record a demo", "Launch on Monday"])
+    for page in pages:
+        expect(page.get_by_role("alert")).to_have_count(0)
+        expect(page.get_by_label("Notes")).to_have_value(notes)
+    stored = [json.loads(demo.redis(2, "JSON.GET", key)) for key in demo.redis(2, "KEYS", "board:*").split()]
+    assert [card["notes"] for board in stored for card in board["doing"]] == [notes], stored
+
+
+def sign_out(page, address):
+    tab = page.context.new_page()
+    tab.goto(address)
+    until([tab])
+    for each in (page, tab):
+        each.get_by_role("switch").uncheck()
+    enter(column(page, "Done").get_by_label("Add a card"), "Unsent")
+    until([page, tab], ON_DEVICE)
+    for answer in ("dismiss", "accept"):
+        expect(tab.get_by_role("status")).to_have_text(ON_DEVICE)
+        tab.get_by_role("button", name="Sign out").evaluate("button => setTimeout(() => button.click(), 200)")
+        question = tab.wait_for_event("dialog")
+        assert "only on this device: 1" in question.message
+        getattr(question, answer)()
+    for each in (page, tab):
+        expect(each.get_by_label("Your name")).to_be_visible()
+    page.wait_for_function("async () => (await indexedDB.databases()).length === 0")
+
+
+with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as (demo, address):
+    with sync_playwright() as playwright:
+        browser, errors, pages = launch(playwright), [], []
+        for user in ("ann", "bob", "cleo"):
+            page = browser.new_context(viewport={"width": 560, "height": 440}).new_page()
+            page.on("pageerror", lambda error: errors.append(str(error)))
+            page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
+            page.goto(address)
+            enter(page.get_by_label("Your name"), user)
+            pages.append(page)
+
+        def take_picture():
+            if len(sys.argv) > 3:
+                pages[2].get_by_role("switch").uncheck()
+                enter(column(pages[2], "Done").get_by_label("Add a card"), "Order stickers")
+                until([pages[2]], ON_DEVICE)
+                side_by_side(browser, pages[1:], sys.argv[3])
+                pages[2].get_by_role("switch").check()
+
+        create_boards(pages)
+        part_and_meet(pages, demo, take_picture)
+        sign_out(pages[0], address)
+        assert not errors, errors

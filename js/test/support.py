@@ -1,0 +1,83 @@
+"""What the tests in Chromium share: a site with the package, a demo cluster, and screenshots."""
+
+import base64
+import contextlib
+import functools
+import http.server
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+
+
+class Package(http.server.SimpleHTTPRequestHandler):
+    def do_GET(self):
+        if self.path != "/":
+            return super().do_GET()
+        self.send_response(200)
+        self.send_header("content-type", "text/html")
+        self.end_headers()
+        self.wfile.write(b"<textarea id=one></textarea><textarea id=two></textarea>")
+
+    def log_message(self, *_):
+        pass
+
+
+def serve_package():
+    """Returns the address of a page that can import `/index.js`."""
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Package, directory="dist"))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}/"
+
+
+def launch(playwright):
+    return playwright.chromium.launch(executable_path=shutil.which("chromium"))
+
+
+class Demo:
+    def __init__(self, port):
+        self.port = port
+
+    def redis(self, node, *words):
+        command = ["redis-cli", "-p", str(self.port + node), *words]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+
+    def kill(self, node):
+        os.kill(int(re.search(r"process_id:(\d+)", self.redis(node, "INFO", "server")).group(1)), signal.SIGKILL)
+
+
+@contextlib.contextmanager
+def running(command, **options):
+    process = subprocess.Popen(command, text=True, **options)
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@contextlib.contextmanager
+def demo_with_site(dotted, port, script):
+    """Runs the demo and a script that serves an app for it. Yields the demo, and the address of the app."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data:
+        demo = Demo(port)
+        with running([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL) as nodes:
+            while demo.redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
+                assert nodes.poll() is None
+                time.sleep(0.1)
+            with running(["node", script, "0", str(port + 1000)], stdout=subprocess.PIPE) as site:
+                yield demo, re.search(r"http://\S+/", site.stdout.readline()).group()
+
+
+def side_by_side(browser, pages, path):
+    size = pages[0].viewport_size
+    sheet = browser.new_page(viewport={"width": len(pages) * (size["width"] + 16), "height": size["height"] + 16})
+    frame = "border:1px solid #c5ccd6;border-radius:8px;margin:7px"
+    shots = (base64.b64encode(page.screenshot()).decode() for page in pages)
+    images = "".join(f'<img style="{frame}" src="data:image/png;base64,{shot}">' for shot in shots)
+    sheet.set_content(f'<body style="margin:0;display:flex">{images}')
+    sheet.screenshot(path=path)
