@@ -30,11 +30,13 @@ export function inIndexedDb(name: string): Storage {
         const request = summaries.getAllKeys();
         return () => keysIn(request);
       }),
-    unsent: () =>
-      use().database.read(({ summaries, rescues }) => {
+    unsent() {
+      const { database } = use();
+      return database.read(({ summaries, rescues }) => {
         const requests = [summaries.index("unsent").getAllKeys(), rescues.getAllKeys()];
-        return () => requests.flatMap(keysIn);
-      }),
+        return () => [...requests.flatMap(keysIn), ...database.mailbox.keys()];
+      });
+    },
     value: (key) => use().values.get(key),
     watch(listener) {
       const { listeners } = use().database;

@@ -144,6 +144,7 @@ class Run:
             self.log.append(f"{action.__name__} in tab {self.tabs.index(tab)}")
             action(tab)
         assert not self.errors, self.errors
+        self.tabs[0].wait_for_function("localStorage.length === 0")
         self.context.close()
 
 

@@ -6,6 +6,7 @@
 
 import { Overtaken, type StorageEvent } from "../storage.js";
 import { GroupLock } from "./lock.js";
+import { Mailbox } from "./mailbox.js";
 
 /** Version 1 had only chunks. */
 const VERSION = 2;
@@ -100,6 +101,7 @@ class Batches {
 /** A database whose connection is opened again after the browser has closed it. Once it is erased, it refuses everything. */
 export class Database {
   readonly lock: GroupLock;
+  readonly mailbox: Mailbox;
   readonly listeners = new Set<(event: StorageEvent) => void>();
   /** The functions to call when another holder has written to a key, or the browser has closed the connection. */
   readonly holders = new Map<string, Set<() => void>>();
@@ -116,6 +118,7 @@ export class Database {
   constructor(readonly name: string) {
     const topic = JSON.stringify(["dotted", name]);
     this.lock = new GroupLock(topic);
+    this.mailbox = new Mailbox(name);
     this.#tabs = new BroadcastChannel(topic);
     this.#tabs.onmessage = ({ data }: MessageEvent<StorageEvent>) => (data.kind === "erase" ? this.#end() : this.#announce(data.keys));
   }
@@ -162,6 +165,7 @@ export class Database {
   #end(): void {
     if (this.isErased) return;
     this.isErased = true;
+    this.mailbox.remove();
     this.#close();
     this.#tabs.close();
     this.listeners.forEach((listener) => listener({ kind: "erase" }));

@@ -6,8 +6,10 @@
  */
 
 import { concat } from "../engine.js";
-import { type Log, Overtaken, type Rescued, type Summary, type Unread, inTurn } from "../storage.js";
+import { isLeaving } from "../page.js";
+import { type Log, Overtaken, type Summary, type Unread, inTurn } from "../storage.js";
 import type { Database, StoredSummary } from "./database.js";
+import type { StoredRescue } from "./mailbox.js";
 
 /** One write. */
 interface Chunk {
@@ -17,9 +19,6 @@ interface Chunk {
   isFirst: boolean;
   bytes: Uint8Array;
 }
-
-/** Its number is random. */
-type StoredRescue = Rescued & { key: string; number: number };
 
 function isSame(one: Chunk | undefined, other: Chunk): boolean {
   return one?.number === other.number && indexedDB.cmp(one.bytes, other.bytes) === 0;
@@ -87,6 +86,7 @@ export class ChunkLog implements Log {
     // A reader may be about to remove the earlier one, so this has another number.
     this.#ownRescue = { number: Math.random(), holder: earlier?.holder ?? crypto.randomUUID() };
     const rescue: StoredRescue = { ...this.#ownRescue, key, base: bytesOf(this.#seen), bytes: concat(this.#advance(bytes, replaces)) };
+    if (isLeaving() && !this.database.isErased) this.database.mailbox.put(rescue);
     const stored = this.database.writeNow(({ rescues }) => {
       if (earlier) rescues.delete([key, earlier.number]);
       rescues.put(rescue);
@@ -94,7 +94,7 @@ export class ChunkLog implements Log {
     });
     // This page may not live to see the end of the write. The reads of others wait for it.
     this.database.tell(this.key, this.onWrite);
-    return stored;
+    return stored.then(() => this.database.mailbox.remove([rescue.number]));
   }
 
   async close(): Promise<void> {
@@ -115,7 +115,8 @@ export class ChunkLog implements Log {
     return this.database.read((stores, connection) => {
       const [chunks, rescues] = [stores.chunks.getAll(this.#range(number)), stores.rescues.getAll(this.#range(0))];
       return () => {
-        const rescued = rescues.result as StoredRescue[];
+        const all = [...(rescues.result as StoredRescue[]), ...this.database.mailbox.get(this.key)];
+        const rescued = [...new Map(all.map((it) => [it.number, it])).values()];
         [this.#connection, this.#readRescues] = [connection, rescued.map((it) => it.number)];
         return { chunks: chunks.result as Chunk[], rescued };
       };
@@ -137,6 +138,7 @@ export class ChunkLog implements Log {
       return () => later.result !== undefined;
     });
     if (isLate) throw new Overtaken();
+    this.database.mailbox.remove(absorbed);
     if (replaces) this.#seen = [];
     this.#seen.push(chunk);
     this.onOwnWrite();
