@@ -35,7 +35,7 @@ def enter(field, text):
 
 def create_boards(pages):
     ann = pages[0]
-    for count, title in enumerate(["Website", "<b>Hiring</b>", "Launch"], 1):
+    for count, title in enumerate(["Website", "Hiring", "Launch"], 1):
         ann.get_by_role("button", name="New board").click()
         expect(ann.locator("nav [aria-current]")).to_have_count(count)
         expect(ann.locator("nav [aria-current=true]")).to_have_text("Untitled")
@@ -43,7 +43,7 @@ def create_boards(pages):
     for title in ["Write the post", "Record a demo", "Pick a date", "Book a room"]:
         enter(column(ann, "To do").get_by_label("Add a card"), title)
     for page in pages:
-        expect(page.locator("nav [aria-current]")).to_have_text(["<b>Hiring</b>", "Launch", "Website"])
+        expect(page.locator("nav [aria-current]")).to_have_text(["Hiring", "Launch", "Website"])
         page.get_by_role("button", name="Launch").click()
     card(ann, "Book a room").drag_to(column(ann, "Done"))
     until(pages, todo=["Write the post", "Record a demo", "Pick a date"], Done=["Book a room"])
@@ -58,7 +58,7 @@ def part_and_meet(pages, demo, on_conflict):
         enter(page.get_by_label("Card title"), title)
     for page in pages:
         card(page, "Write the post").click()
-    cleo.get_by_label("Notes").press_sequentially("Add screenshots.")
+    cleo.get_by_label("Notes").press_sequentially("Add screenshots. ")
     bob.get_by_label("Notes").press_sequentially("Start with ")
     # The card moves while its notes are typed in, online and offline.
     ann.get_by_label("Column").select_option("doing")
@@ -71,7 +71,7 @@ def part_and_meet(pages, demo, on_conflict):
     for page in pages:
         expect(page.get_by_role("alert").get_by_role("button")).to_have_count(2)
     notes = ann.get_by_label("Notes").input_value()
-    assert notes in ("Start with the story. Add screenshots.", "Add screenshots.Start with the story. "), notes
+    assert sorted(notes.split(". ")) == ["", "Add screenshots", "Start with the story"], notes
     on_conflict()
     bob.get_by_role("alert").get_by_role("button", name="Launch on Monday").click()
     until(pages, todo=["Record a demo", "Launch on Monday"])
@@ -88,8 +88,9 @@ def sign_out(page, address):
     until([tab])
     for each in (page, tab):
         each.get_by_role("switch").uncheck()
-    enter(column(page, "Done").get_by_label("Add a card"), "Unsent")
+    enter(column(page, "Done").get_by_label("Add a card"), "<b>Unsent</b>")
     until([page, tab], ON_DEVICE)
+    expect(card(page, "<b>Unsent</b>")).to_be_visible()
     for answer in ("dismiss", "accept"):
         expect(tab.get_by_role("status")).to_have_text(ON_DEVICE)
         tab.get_by_role("button", name="Sign out").evaluate("button => setTimeout(() => button.click(), 200)")
@@ -105,7 +106,7 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
     with sync_playwright() as playwright:
         browser, errors, pages = launch(playwright), [], []
         for user in ("ann", "bob", "cleo"):
-            page = browser.new_context(viewport={"width": 560, "height": 440}).new_page()
+            page = browser.new_context(viewport={"width": 680, "height": 500}).new_page()
             page.on("pageerror", lambda error: errors.append(str(error)))
             page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
             page.goto(address)
@@ -117,6 +118,9 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
                 pages[2].get_by_role("switch").uncheck()
                 enter(column(pages[2], "Done").get_by_label("Add a card"), "Order stickers")
                 until([pages[2]], ON_DEVICE)
+                pages[0].get_by_label("Notes").click()
+                pages[2].get_by_label("Notes").click()
+                expect(pages[1].locator("aside .dotted-caret")).to_have_text(["ann"])
                 side_by_side(browser, pages[1:], sys.argv[3])
                 pages[2].get_by_role("switch").check()
 

@@ -86,7 +86,7 @@ export function BoardView({ boardKey, user, onDelete }: { boardKey: string; user
     <main>
       <div className="row">
         <textarea ref={title} className="title" aria-label="Board title" placeholder="Untitled" rows={1} spellCheck={false} />
-        {[...new Set(others)].sort().map((name) => (
+        {[...new Set(others)].filter((name) => name !== user).sort().map((name) => (
           <span key={name} className="peer" title={name}>
             {[...name][0]}
           </span>
