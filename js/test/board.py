@@ -102,29 +102,29 @@ def sign_out(page, address):
     page.wait_for_function("async () => (await indexedDB.databases()).length === 0")
 
 
-with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as (demo, address):
-    with sync_playwright() as playwright:
-        browser, errors, pages = launch(playwright), [], []
-        for user in ("ann", "bob", "cleo"):
-            page = browser.new_context(viewport={"width": 680, "height": 500}).new_page()
-            page.on("pageerror", lambda error: errors.append(str(error)))
-            page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
-            page.goto(address)
-            enter(page.get_by_label("Your name"), user)
-            pages.append(page)
+with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as (demo, address), sync_playwright() as playwright:
+    browser, errors, pages = launch(playwright), [], []
+    for user in ("ann", "bob", "cleo"):
+        page = browser.new_context(viewport={"width": 680, "height": 500}).new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
+        page.goto(address)
+        enter(page.get_by_label("Your name"), user)
+        pages.append(page)
 
-        def take_picture():
-            if len(sys.argv) > 3:
-                pages[2].get_by_role("switch").uncheck()
-                enter(column(pages[2], "Done").get_by_label("Add a card"), "Order stickers")
-                until([pages[2]], ON_DEVICE)
-                pages[0].get_by_label("Notes").click()
-                pages[2].get_by_label("Notes").click()
-                expect(pages[1].locator("aside .dotted-caret")).to_have_text(["ann"])
-                side_by_side(browser, pages[1:], sys.argv[3])
-                pages[2].get_by_role("switch").check()
+    def take_picture():
+        if len(sys.argv) > 3:
+            pages[2].get_by_role("switch").uncheck()
+            enter(column(pages[2], "Done").get_by_label("Add a card"), "Order stickers")
+            until([pages[2]], ON_DEVICE)
+            pages[0].get_by_label("Notes").click()
+            pages[2].get_by_label("Notes").click()
+            # A presence at the killed node lasts for some seconds.
+            expect(pages[1].locator(".dotted-caret")).to_have_text(["ann"])
+            side_by_side(browser, pages[1:], sys.argv[3])
+            pages[2].get_by_role("switch").check()
 
-        create_boards(pages)
-        part_and_meet(pages, demo, take_picture)
-        sign_out(pages[0], address)
-        assert not errors, errors
+    create_boards(pages)
+    part_and_meet(pages, demo, take_picture)
+    sign_out(pages[0], address)
+    assert not errors, errors
