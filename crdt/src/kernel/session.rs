@@ -54,7 +54,6 @@ pub(crate) struct Session<A> {
     pub(crate) unspent: Vec<Dot<A>>,
     /// Whether a removal leaves no record of counters' totals, because they go on at another place.
     pub(crate) is_erasing: bool,
-    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
     pub(crate) derivation: Option<Derivation<A>>,
 }
 

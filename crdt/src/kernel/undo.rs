@@ -26,7 +26,6 @@ pub struct Renames<A> {
     /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
     pub(crate) is_undo: bool,
     /// Whether later edits of this replica stay, as if they were another's.
-    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
     pub(crate) is_out_of_order: bool,
     /// Whether the place that is being reverted is inside a JSON value.
     #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]

@@ -73,10 +73,10 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, MvRegister<A, V>> {
         live.replace(Decoded::Value(Held(value))).map(drop)
     }
 
-    /// Like [`Self::write`], for anything that converts into the value.
+    /// Like `write`, for anything that converts into the value.
     ///
     /// # Errors
-    /// Those of [`Self::write`].
+    /// Those of `write`.
     pub fn set(&mut self, value: impl Into<V>) -> Result<(), Error<A>> {
         self.write(value.into())
     }
@@ -167,10 +167,10 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, LwwRegister<A, V>> {
         live.replace(Decoded::Value(stamped)).map(drop)
     }
 
-    /// Like [`Self::write`], for anything that converts into the value.
+    /// Like `write`, for anything that converts into the value.
     ///
     /// # Errors
-    /// Those of [`Self::write`].
+    /// Those of `write`.
     pub fn set(&mut self, value: impl Into<V>) -> Result<(), Error<A>> {
         self.write(value.into())
     }
