@@ -253,7 +253,9 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
                 .pairs
                 .iter()
                 .flat_map(|(old, len, new)| (0..*len).map(move |at| [old, new].map(|it| after(it, at))));
-            for [old, new] in pairs {
+            // A later edit of the same group may have replaced an element again.
+            let written = added.fields.array.dots();
+            for [old, new] in pairs.filter(|[_, new]| written.contains(new)) {
                 back.dots.insert(renames.latest(&new));
                 push_pair(&mut back.pairs, renames.latest(&new), 1, names.latest(&old));
             }
