@@ -51,6 +51,8 @@ pub(super) struct PendingRead {
     pub(super) nodes_ahead: Vec<(NodeId, Context)>,
     /// The union of the clocks of the owners among them whose states could not be merged.
     pub(super) unmerged_clock: Context,
+    /// The union of the clocks of the stand-ins whose copies are in the result.
+    stand_in_clock: Context,
     /// The nodes that were asked.
     pub(super) queried_nodes: Vec<NodeId>,
     /// Whether there are further nodes to hedge to.
@@ -190,6 +192,7 @@ impl Core {
         // A stand-in counts only if it has data and no owner is reachable.
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.session_clock(partition, has_session), ..found };
+        let stand_in_clock = if !owns && own_digest != 0 { start_clock.clone() } else { Context::new() };
         let reading = PendingRead {
             key,
             read,
@@ -204,6 +207,7 @@ impl Core {
             merged_state,
             nodes_ahead: Vec::new(),
             unmerged_clock: Context::new(),
+            stand_in_clock,
             queried_nodes: Vec::new(),
             can_hedge: false,
             started_ms: step.now.mono_ms,
@@ -289,6 +293,12 @@ impl Core {
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let mut their_digest = reading.own_digest;
         if let Some((state, clock)) = state {
+            // An owner has come into reach since the read began. Its answer would make the result count as whole,
+            // though the stand-ins may have writes without those before them.
+            if claimed_role == Part::Owner && !clock.has_all_of(&reading.stand_in_clock) {
+                return self.on_declined(step, from, ticket);
+            }
+            let has_owner = sees_owner || pending.receipt.nodes(Part::Owner).next().is_some();
             // Ignore this node's own later writes: a read must not see the commands that follow it.
             let since = dots_minted_between(self.me, reading.start_dot_counter, local.minted());
             let since = if reading.omits_own_copy { Context::new() } else { since };
@@ -307,7 +317,7 @@ impl Core {
                 reading.nodes_ahead.push((from, theirs.clock.clone()));
             }
             let lacks_own_state = reading.merged_state.is_none() && local.is_in_step();
-            if !differs || (claimed_role == Part::StandIn && sees_owner) {
+            if !differs || (claimed_role == Part::StandIn && has_owner) {
                 // A copy that is not an owner's may have a write without those before it. It is pulled from instead.
             } else if reading.compares_clocks || lacks_own_state {
                 reading.unmerged_clock.union(&theirs.clock);
@@ -322,6 +332,9 @@ impl Core {
                 }
                 reading.merged_state.iter_mut().for_each(|view| view.join(&theirs.state, &theirs.clock));
                 reading.has_merged = true;
+                if claimed_role == Part::StandIn {
+                    reading.stand_in_clock.union(&theirs.clock);
+                }
             }
         }
         // A node that is an owner only in this node's view does not count.

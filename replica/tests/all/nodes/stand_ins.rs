@@ -185,6 +185,29 @@ fn missing_key_on_a_stand_in_does_not_count_as_a_read_answer() {
     assert_eq!(found.receipt.nodes(Part::Owner).count(), 1);
 }
 
+#[test]
+fn owner_that_comes_into_reach_during_a_read_does_not_make_a_stand_ins_part_of_a_counter_whole() {
+    let add = |amount| request("visits", Operation::Write(Write::Increment(CellId::value(), amount)));
+    let mut nodes = five_nodes();
+    nodes.up(&[0, 2]);
+    nodes.send(0, add(100));
+    nodes.restart(0);
+    nodes.lose(|_, _, message| matches!(message, Message::Clock(..)));
+    nodes.up(&[0, 3, 4]);
+    nodes.send(0, add(1));
+    assert_eq!(nodes.contents(4).cells.len(), 1);
+
+    // The other stand-in does not answer, so the read goes on to an owner that has neither write.
+    nodes.up(&[3, 4]);
+    nodes.lose(|from, to, message| (from, to) == (4, 3) || matches!(message, Message::Clock(..)));
+    assert!(nodes.send(4, request("visits", read_value())).is_empty());
+    let answers = nodes.answers_to(|nodes| {
+        nodes.up(&[1, 3, 4]);
+        nodes.pass_time(100);
+    });
+    assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
+}
+
 /// A removal held only by a stand-in does not count as an answer, but still hides the removed value.
 #[test]
 fn delete_held_only_by_a_stand_in_hides_the_value_from_reads() {
