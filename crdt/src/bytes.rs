@@ -301,6 +301,18 @@ impl<A: ActorBytes> StoreWriter<A> {
         self.counter(number, dot.counter);
     }
 
+    /// Writes the dot of a place that has only one.
+    pub(crate) fn only_dot(&mut self, actor: &A, counter: u64) {
+        let number = self.number(actor);
+        self.varint(u64::from(number) << 1);
+        self.counter(number, counter);
+    }
+
+    #[cfg(feature = "json")]
+    pub(crate) fn raw(&mut self) -> &mut Vec<u8> {
+        &mut self.out
+    }
+
     /// Encodes the output of `write` as a self-contained record.
     pub(crate) fn record(write: impl FnOnce(&mut Self)) -> Vec<u8> {
         let mut writer = Self::new(&CausalContext::new());
@@ -332,12 +344,15 @@ pub struct StoreReader<'a, A> {
     from: Reader<'a>,
     context: CausalContext<A>,
     actors: Vec<A>,
-    last: SmallVec<[u64; 8]>,
-    stamp: u64,
+    pub(crate) last: SmallVec<[u64; 8]>,
+    pub(crate) stamp: u64,
     /// The kind being read. A record is one place of a state whose context is stored separately.
     kind: u8,
-    depth: u16,
+    pub(crate) depth: u16,
     fields: FieldReader,
+    /// The JSON values ahead that are known not to be flat, the nearest last. Each is given as the number of bytes after its atoms.
+    #[cfg(feature = "json")]
+    pub(crate) not_flat: Vec<usize>,
 }
 
 impl<'a, A: ActorBytes> StoreReader<'a, A> {
@@ -359,7 +374,18 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
             actors.push(A::read(&mut from)?);
         }
         let last = SmallVec::from_elem(0, actors.len());
-        Ok(Self { from, context, actors, last, stamp: 0, kind, depth: 0, fields: FieldReader::default() })
+        Ok(Self {
+            from,
+            context,
+            actors,
+            last,
+            stamp: 0,
+            kind,
+            depth: 0,
+            fields: FieldReader::default(),
+            #[cfg(feature = "json")]
+            not_flat: Vec::new(),
+        })
     }
 
     /// Returns an error that rejects the last value read for `reason`.
@@ -461,13 +487,18 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         self.kind == SNAPSHOT
     }
 
+    #[cfg(feature = "json")]
+    pub(crate) fn raw(&mut self) -> &mut Reader<'a> {
+        &mut self.from
+    }
+
     /// Returns whether the context holds all these counters of an actor.
     pub(crate) fn has_seen(&self, actor: &A, first: u64, last: u64) -> bool {
         matches!(self.kind, RECORD | FRAGMENT) || overlap(&self.context, actor, causal::Run { first, last }).0
     }
 
     /// Reads a live dot, which must be in the context.
-    fn live_dot(&mut self, number: usize) -> Result<Dot<A>, DecodeError> {
+    pub(crate) fn live_dot(&mut self, number: usize) -> Result<Dot<A>, DecodeError> {
         let dot = Dot { counter: self.counter(number)?, actor: self.actors[number].clone() };
         if matches!(self.kind, RECORD | FRAGMENT) || self.context.contains(&dot) {
             Ok(dot)

@@ -56,7 +56,7 @@ pub trait ItemBytes: Sized {
 }
 
 /// The longest prefix shared with the previous item. The limit stops a small input from decoding to a huge one.
-const MAX_SHARED_BYTES: usize = 255;
+pub(crate) const MAX_SHARED_BYTES: usize = 255;
 
 pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
@@ -199,7 +199,7 @@ impl ItemBytes for String {
     }
 }
 
-fn write_after(bytes: &[u8], before: Option<&[u8]>, out: &mut Vec<u8>) {
+pub(crate) fn write_after(bytes: &[u8], before: Option<&[u8]>, out: &mut Vec<u8>) {
     let same = |before: &[u8]| before.iter().zip(bytes).take(MAX_SHARED_BYTES).take_while(|(x, y)| x == y).count();
     let shared = before.map_or(0, same);
     if before.is_some() {

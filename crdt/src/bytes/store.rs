@@ -71,9 +71,7 @@ fn write_place<A: ActorBytes, V>(
     write: impl Fn(&V, &mut StoreWriter<A>),
 ) {
     if let Some((dot, payload)) = live.iter().next().filter(|_| live.len() == 1) {
-        let number = to.number(&dot.actor);
-        to.varint(u64::from(number) << 1);
-        to.counter(number, dot.counter);
+        to.only_dot(&dot.actor, dot.counter);
         return write(payload, to);
     }
     to.varint((live.len() as u64) << 1 | 1);

@@ -146,6 +146,14 @@ impl Hub {
         self.json.history_bytes() + self.typed.history_bytes()
     }
 
+    /// Estimates the memory of its JSON, without the history and a typed document's own state. It grows as parts of the value are
+    /// read or edited. O(those parts).
+    #[must_use]
+    pub fn json_bytes(&self) -> usize {
+        let copies = [self.view.get().map(|(json, _)| json), self.repaired.get().and_then(Option::as_ref)];
+        self.json.state().heap_bytes() + copies.into_iter().flatten().map(Json::heap_bytes).sum::<usize>()
+    }
+
     /// Makes the hub the join of these parts, and merges only what it lacks. Returns for each part whether the hub now
     /// includes it. It does not if a change in it waits for its predecessor.
     ///

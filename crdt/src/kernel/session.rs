@@ -92,6 +92,20 @@ impl<A: Actor> Session<A> {
         Ok(dot)
     }
 
+    /// Mints consecutive dots, and returns the first. Mints none if the next ones are not consecutive.
+    #[cfg(feature = "json")]
+    pub(crate) fn mint_run(&mut self, count: u64) -> Result<Option<Dot<A>>, Error<A>> {
+        let (mark, first) = (self.mark(), self.mint()?);
+        for offset in 1..count {
+            let dot = self.mint()?;
+            if dot.actor != first.actor || dot.counter != first.counter + offset {
+                self.rewind(mark);
+                return Ok(None);
+            }
+        }
+        Ok(Some(first))
+    }
+
     /// Returns whether the client has seen the dot.
     pub(crate) fn sees(&self, dot: &Dot<A>) -> bool {
         self.seen.as_ref().is_none_or(|seen| seen.contains(dot))

@@ -1,5 +1,7 @@
 //! Replicated sequences. An element stays between the neighbours it was inserted between.
 
+#[cfg(feature = "json")]
+pub(crate) mod appended;
 mod by_dot;
 mod bytes;
 mod changes;
@@ -116,6 +118,17 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     /// Returns whether some elements wait for their anchors.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.order.loose.is_empty()
+    }
+
+    /// Estimates the bytes that it takes on the heap. O(spans).
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        /// The leaves and pages of two ropes.
+        const ROPE_BYTES: usize = 512;
+        let values = |span: &Span<T>| if span.values.spilled() { span.values.capacity() * size_of::<T>() } else { 0 };
+        // Leaves are about two thirds full.
+        let span_bytes = (size_of::<Span<T>>() + size_of::<order::Start>()) * 3 / 2;
+        self.order.spans().fold(ROPE_BYTES, |sum, span| sum + span_bytes + values(span))
     }
 
     /// Returns the elements in a range of indexes, clamped to the sequence. O(log n + elements).

@@ -3,6 +3,7 @@
 mod align;
 mod assign;
 mod atom;
+mod body;
 mod conflicts;
 mod copy;
 mod creations;
@@ -11,12 +12,16 @@ mod defaults;
 mod devices;
 mod document;
 mod edit;
+mod flat;
 mod follow;
+#[cfg(all(feature = "hub", any(unix, windows)))]
+mod memory;
 mod moves;
 mod notes;
 mod observe;
 mod places;
 mod store;
+mod text_form;
 mod undo;
 mod words;
 
@@ -26,6 +31,7 @@ use causal::{Actor, ActorId, DotFun, Hlc};
 use serde_json::Value;
 
 use crate::types::json::atom::Atom;
+use crate::types::json::body::Body;
 use crate::types::json::creations::Views;
 use crate::types::json::store::Fields;
 use crate::types::register::last;
@@ -89,7 +95,7 @@ const INITIAL: Hlc = Hlc(0);
 /// `add`, `key`, `array` and `text` first replace a value of another type with 0 or an empty one of theirs.
 #[derive(Clone, Debug)]
 pub struct Json<A: Actor = ActorId> {
-    fields: Fields<A>,
+    fields: Body<A>,
     /// In a state: which of several creations shows.
     views: Option<Box<Views<A>>>,
 }
@@ -110,6 +116,9 @@ impl<A: Actor> Json<A> {
     /// Returns the value. A place that holds nothing is `null`.
     #[must_use]
     pub fn to_value(&self) -> Value {
+        if let Some(flat) = self.fields.shown_flat() {
+            return flat.to_value();
+        }
         self.kind().map_or(Value::Null, |atom| self.value_as(atom))
     }
 
@@ -133,6 +142,9 @@ impl<A: Actor> Json<A> {
     }
 
     fn has_rivals(&self) -> bool {
+        if self.fields.flat().is_some() {
+            return false;
+        }
         let kinds = self.kinds();
         kinds.len() > 1 || kinds.iter().any(|kind| !self.losing_values(kind).is_empty())
     }
@@ -145,7 +157,8 @@ impl<A: Actor> Json<A> {
     #[must_use]
     pub fn is_remnant(&self) -> bool {
         let is_whole = |kind: &Atom| kind.is_number() && !self.fields.increments.get().is_some_and(Counter::had_base);
-        self.fields.atoms.is_empty() && self.contents().next().is_some_and(|kind| !is_whole(kind))
+        let has_no_atom = self.fields.open().is_some_and(|fields| fields.atoms.is_empty());
+        has_no_atom && self.contents().next().is_some_and(|kind| !is_whole(kind))
     }
 
     /// Returns the member with this key, if the value is an object. O(log n).
@@ -204,14 +217,16 @@ impl<A: Actor> Json<A> {
     /// Returns the paths of all texts. O(n).
     #[must_use]
     pub fn paths_of_texts(&self) -> Vec<Vec<PathSegment>> {
-        self.paths_where(Self::is_text)
-    }
-
-    fn paths_where(&self, holds: fn(&Self) -> bool) -> Vec<Vec<PathSegment>> {
+        if self.is_text() {
+            return vec![Vec::new()];
+        }
+        if self.fields.flat().is_some_and(|flat| !flat.has_text()) {
+            return Vec::new();
+        }
         let members = self.members().map(|(key, member)| (PathSegment::Name(key.clone()), member));
-        let mut paths = Vec::from_iter(holds(self).then(Vec::new));
+        let mut paths = Vec::new();
         for (segment, inner) in members.chain((0..).map(PathSegment::Index).zip(self.elements())) {
-            paths.extend(inner.paths_where(holds).into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
+            paths.extend(inner.paths_of_texts().into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
         }
         paths
     }
@@ -231,19 +246,19 @@ impl<A: Actor> Json<A> {
     /// Returns the members, if the value is an object that has any.
     #[must_use]
     pub fn object(&self) -> Option<&AwMap<String, Self>> {
-        self.fields.object.get().filter(|_| self.kind() == Some(&Atom::Object))
+        self.is_object().then(|| self.fields.object.get())?
     }
 
     /// Returns the elements, if the value is an array that has any.
     #[must_use]
     pub fn array(&self) -> Option<&List<Self>> {
-        self.fields.array.get().filter(|_| self.kind() == Some(&Atom::Array))
+        self.is_array().then(|| self.fields.array.get())?
     }
 
     /// Returns the text, if the value is one and has ever had characters.
     #[must_use]
     pub fn text(&self) -> Option<&Text<A>> {
-        self.shown_text().filter(|_| self.kind() == Some(&Atom::Text))
+        self.is_text().then(|| self.shown_text())?
     }
 
     fn shown_text(&self) -> Option<&Text<A>> {
@@ -262,6 +277,9 @@ impl<A: Actor> Json<A> {
     }
 
     fn kind(&self) -> Option<&Atom> {
+        if let Some(flat) = self.fields.flat() {
+            return flat.kind();
+        }
         match last(&self.fields.atoms) {
             None => self.contents().next(),
             Some(atom) if atom.at != INITIAL || self.contents().all(|kind| *kind == atom.value) => Some(&atom.value),
@@ -292,7 +310,7 @@ impl<A: Actor> Json<A> {
 
     /// Returns whether all contents of a container or text are those of initial values.
     fn has_only_initial(&self, kind: &Atom) -> bool {
-        let Fields { atoms, text, array, object, .. } = &self.fields;
+        let Fields { atoms, text, array, object, .. } = &*self.fields;
         let initial = atoms.iter().filter(|(_, atom)| atom.at == INITIAL && atom.value == *kind);
         let dots = match kind {
             _ if initial.clone().next().is_none() => return false,
@@ -305,7 +323,7 @@ impl<A: Actor> Json<A> {
     }
 
     fn value_as(&self, atom: &Atom) -> Value {
-        let Fields { increments, array, object, .. } = &self.fields;
+        let Fields { increments, array, object, .. } = &*self.fields;
         match atom {
             Atom::Text => self.shown_text().map(Text::to_string).unwrap_or_default().into(),
             Atom::Array => array.get().into_iter().flat_map(List::iter).map(Self::to_value).collect(),

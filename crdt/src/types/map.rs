@@ -137,6 +137,15 @@ impl<S: PartialEq> PartialEq for Held<'_, S> {
 
 #[cfg(feature = "hub")]
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
+    /// Estimates the bytes that its entries take on the heap, without what their keys and values take there.
+    #[cfg(any(unix, windows))]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        /// The record of a packed entry, and its share of the templates.
+        const PACKED_BYTES: usize = 32;
+        let packed = self.packed().map_or(0, |packed| packed.keys().count());
+        self.entries.len() * size_of::<(K, S)>() * 5 / 4 + packed * (size_of::<K>() + PACKED_BYTES)
+    }
+
     /// Returns whether `holds` is true of each entry of a delta and this map's entry under its key.
     pub(crate) fn all_with(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
         let nothing = S::default();
@@ -156,6 +165,12 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
 }
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
+    /// Builds a map from entries with ascending keys.
+    #[cfg(feature = "json")]
+    pub(crate) fn ascending(entries: impl Iterator<Item = (K, S)>) -> Self {
+        Self::of(entries.collect())
+    }
+
     /// Returns the value under a key, if it has visible contents. O(log n).
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>

@@ -20,8 +20,16 @@ const MAX_KEPT_NOTES: usize = 256;
 /// The dots of a new element that is a scalar: its id, its slot and its atom.
 const SCALAR_DOTS: u64 = 3;
 
+/// Returns whether two primitive values are equal, also in the sign of a zero.
+pub(super) fn is_same(one: &Value, other: &Value) -> bool {
+    one == other && one.as_f64().map(f64::to_bits) == other.as_f64().map(f64::to_bits)
+}
+
 impl<A: Actor> Json<A> {
     pub(super) fn equals(&self, value: &Value) -> bool {
+        if let Some(flat) = self.fields.shown_flat() {
+            return flat.equals(value);
+        }
         match (self.kind(), value) {
             (Some(Atom::Object), Value::Object(all)) => {
                 all.iter().all(|(key, value)| self.key(key).is_some_and(|member| member.equals(value)))
@@ -32,10 +40,7 @@ impl<A: Actor> Json<A> {
                     && self.elements().zip(all).all(|(element, value)| element.equals(value))
             }
             (None | Some(Atom::Object | Atom::Array), _) => false,
-            (Some(atom), _) => {
-                let own = self.value_as(atom);
-                own == *value && own.as_f64().map(f64::to_bits) == value.as_f64().map(f64::to_bits)
-            }
+            (Some(atom), _) => is_same(&self.value_as(atom), value),
         }
     }
 
@@ -276,6 +281,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     fn fill_with(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
         match value {
             _ if self.session.too_deep => Err(Error::TooDeep),
+            _ if like.is_none() && arrivals.is_empty() && self.fill_flat(value)? => Ok(()),
             Value::String(string) if like.is_some_and(Json::is_text) => self.fill_text(string),
             Value::Array(all) => self.create(Atom::Array, |place| {
                 all.iter().enumerate().try_for_each(|(index, element)| {

@@ -5,6 +5,9 @@ use serde_json::Value;
 
 use crate::{Decimal, ItemBytes};
 
+/// The first byte of an encoded string.
+pub(super) const STRING_TAG: u8 = 5;
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Atom {
     Null,
@@ -86,7 +89,7 @@ impl ItemBytes for Atom {
             Atom::Large(number) => (3_u8, *number).write_item(None, out),
             Atom::Float(number) => (4_u8, *number).write_item(None, out),
             Atom::String(string) => {
-                out.push(5);
+                out.push(STRING_TAG);
                 string.write_item(None, out);
             }
             Atom::Text => out.push(6),
@@ -104,7 +107,7 @@ impl ItemBytes for Atom {
             [4] => Atom::Float(
                 Some(f64::read_item(None, from)?).filter(|it| it.is_finite()).ok_or(from.refuse(Reason::Overflow))?,
             ),
-            [5] => Atom::String(String::read_item(None, from)?),
+            [STRING_TAG] => Atom::String(String::read_item(None, from)?),
             [6] => Atom::Text,
             [7] => Atom::Array,
             [8] => Atom::Object,

@@ -126,6 +126,9 @@ impl<'j, A: Actor> Search<'j, A> {
     }
 
     fn visit(&mut self, place: &'j Json<A>, is_removed: bool, is_shown: bool) {
+        if place.fields.flat().is_some_and(|flat| !is_removed || !flat.is_live()) {
+            return;
+        }
         let mut listed = place.listed_values();
         let mut values: Vec<Value> = listed.iter().map(|it| it.value.clone()).collect();
         if is_removed {
@@ -156,6 +159,10 @@ impl<'j, A: Actor> Search<'j, A> {
             self.add(ConflictKind::Move, place, vec![Value::Null], vec![listed]);
         }
         for (link, inner, is_removed) in place.places() {
+            // This saves the search for its index.
+            if inner.fields.flat().is_some() && !is_removed {
+                continue;
+            }
             let segment = place.segment_of(&link).filter(|_| is_shown);
             if segment.is_some() && !self.is_deep {
                 continue;
@@ -245,7 +252,7 @@ impl<A: Actor> Json<A> {
     /// Returns those of the dots that are edits of values inside: no defaults, and no bookkeeping.
     pub(super) fn edits_among(&self, dots: &CausalContext<A>) -> CausalContext<A> {
         let mut edits = dots.minus(&from_counter(dots, FIRST_DEFAULT));
-        self.each_place(&mut |_, place, _| {
+        self.each_open_place(&mut |_, place, _| {
             let counter = place.fields.increments.store();
             edits = edits.minus(&counter.into_iter().flat_map(|it| it.resets()).cloned().collect());
             edits = edits.minus(&place.fields.object.store().map(|map| map.packed_dots()).unwrap_or_default());

@@ -199,7 +199,7 @@ impl<A: Actor> Json<A> {
     /// Returns the live dots, without those of the notes that stay at their places.
     pub(super) fn cargo(&self) -> CausalContext<A> {
         let mut staying = CausalContext::new();
-        self.each_place(&mut |_, place, _| {
+        self.each_open_place(&mut |_, place, _| {
             staying.extend(place.note_kinds().filter(|(_, kind)| Kind::stays(*kind)).map(|(dot, _)| dot.clone()));
         });
         self.dots().minus(&staying)

@@ -210,7 +210,7 @@ impl<A: Actor> Json<A> {
 
     /// Updates the views after a change. If that is a delta, it costs little unless a creation gets its first edit.
     pub(super) fn update_views(&mut self, merged: Option<Merged<'_, A>>) {
-        if self.views.is_none() && self.fields.atoms.len() <= 2 {
+        if self.views.is_none() && self.fields.open().is_none_or(|fields| fields.atoms.len() <= 2) {
             return;
         }
         let old = self.views.take().filter(|_| merged.is_some());

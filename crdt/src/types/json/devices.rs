@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::kernel::rebase::Rebase;
 use crate::types::json::atom::Atom;
+use crate::types::json::body::Body;
 use crate::types::json::store::Fields;
 use crate::types::json::{INITIAL, Json};
 use crate::{Boxed, Counter, Stamped, Text};
@@ -13,7 +14,9 @@ impl<A: Actor> Json<A> {
     /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one. Elements that are `seen`
     /// need no anchors.
     pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>) -> bool {
-        let (ours, Fields { text, array, object, .. }) = (&self.fields, &delta.fields);
+        // A flat value has all its anchors inside.
+        let Some(Fields { text, array, object, .. }) = delta.fields.open() else { return true };
+        let ours = &self.fields;
         let holds = |ours: &Self, theirs: &Self| ours.has_anchors_of(theirs, seen);
         text.store().is_none_or(|text| ours.text.or_empty().characters().has_anchors_of(text.characters(), seen))
             && array.store().is_none_or(|array| ours.array.or_empty().has_anchors_of(array, seen, holds))
@@ -21,15 +24,17 @@ impl<A: Actor> Json<A> {
     }
 
     pub(crate) fn each_counter(&self, visit: &mut dyn FnMut(&Counter<A>)) {
-        self.fields.increments.store().into_iter().for_each(&mut *visit);
-        self.fields.array.store().into_iter().for_each(|list| list.each_value(|it| it.each_counter(visit)));
-        self.fields.object.store().into_iter().for_each(|map| map.each_value(|it| it.each_counter(visit)));
+        let Some(fields) = self.fields.open() else { return };
+        fields.increments.store().into_iter().for_each(&mut *visit);
+        fields.array.store().into_iter().for_each(|list| list.each_value(|it| it.each_counter(visit)));
+        fields.object.store().into_iter().for_each(|map| map.each_value(|it| it.each_counter(visit)));
     }
 
     /// Returns a delta for `theirs` with all that gets a new name.
     pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>) -> Self {
-        let (both, inner) = ([&self.fields, &theirs.fields], |ours: &Self, theirs: &Self| ours.rebased(theirs, rebase));
-        let mut atoms = rebase.place(&self.fields.atoms);
+        let both = [&self.fields, &theirs.fields].map(Body::peek);
+        let (both, inner) = ([&*both[0], &*both[1]], |ours: &Self, theirs: &Self| ours.rebased(theirs, rebase));
+        let mut atoms = rebase.place(&both[0].atoms);
         let increments = Boxed::rebased(both.map(|it| &it.increments), |ours, theirs| {
             let (delta, uncounted) = ours.rebased(theirs, rebase);
             // The number as it is here becomes a sibling, if the increments that only it has cannot be told.
@@ -99,6 +104,9 @@ impl<A: Actor> Json<A> {
     }
 
     fn has_wasteful_sequence(&self) -> bool {
+        if self.fields.flat().is_some() {
+            return false;
+        }
         let mut inner = self.members().map(|(_, member)| member).chain(self.elements());
         self.is_wasteful() || inner.any(Self::has_wasteful_sequence)
     }

@@ -171,7 +171,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     pub(super) fn fields(&mut self) -> Edit<'_, Fields<A>> {
-        self.field(|it| &it.fields, |it| &mut it.fields)
+        self.field(|it| &*it.fields, |it| &mut *it.fields)
     }
 
     fn atoms(&mut self) -> Edit<'_, Atoms<A>> {
@@ -196,7 +196,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
 
     /// Returns whether this edit has changed nothing here.
     pub(super) fn is_untouched(&mut self) -> bool {
-        let Fields { atoms, increments, text, array, object } = &self.delta.fields;
+        let Fields { atoms, increments, text, array, object } = &*self.delta.fields;
         let has_boxes = [increments.store().is_some(), text.store().is_some(), array.store().is_some()];
         atoms.is_empty()
             && !has_boxes.contains(&true)

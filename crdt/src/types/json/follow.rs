@@ -74,7 +74,7 @@ fn overlaps<A: Actor>(one: &Dots<A>, other: &Dots<A>) -> bool {
 impl<'j, A: Actor> Moves<'j, A> {
     pub(super) fn of(state: &'j Json<A>, seen: &'j Dots<A>, derivation: Derivation<A>) -> Self {
         let (mut all, mut arrivals) = (Vec::<Move<A>>::new(), BTreeMap::new());
-        state.each_place(&mut |address, place, is_removed| {
+        state.each_open_place(&mut |address, place, is_removed| {
             let (first, mut arrived_at) = (all.len(), None);
             for (_, note) in place.notes(&[Kind::Arrived]) {
                 arrived_at = arrived_at.max(Some((note.at, note.id.clone())));
@@ -312,8 +312,9 @@ impl<'j, A: Actor> Moves<'j, A> {
         let atoms = self.state.place_at(self.destination(it)?)?.atom_dots();
         let (source, removed) = (self.state.place_at(&it.source)?, findings.removed.intersection(&it.carried));
         let mut resets = cargo.minus(&source.edits_among(cargo)).minus(&from_counter(cargo, FIRST_DERIVED));
-        source
-            .each_place(&mut |_, place, _| resets = resets.minus(&place.note_kinds().map(|it| it.0.clone()).collect()));
+        source.each_open_place(&mut |_, place, _| {
+            resets = resets.minus(&place.note_kinds().map(|it| it.0.clone()).collect())
+        });
         let is_whole =
             !atoms.is_empty() && source.fields.atoms.is_empty() && self.renaming(it).dots(&removed).covers(&atoms);
         Some(resets).filter(|resets| is_whole && !resets.is_empty())
@@ -463,7 +464,7 @@ impl<'j, A: Actor> Moves<'j, A> {
             return Ok(false);
         }
         let (mut kept, mut done) = (Vec::new(), Dots::new());
-        self.state.each_place(&mut |_, place, _| {
+        self.state.each_open_place(&mut |_, place, _| {
             kept.extend(place.notes(&[Kind::Kept]).into_iter().map(|(_, note)| note));
             place.notes(&[Kind::Spared]).iter().for_each(|(_, note)| done.union(&note.dots));
         });

@@ -158,6 +158,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
 impl<A: Actor> Json<A> {
     /// Visits each record that shows inside, with its id and its address.
     fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut impl FnMut(Value, &[Link<A>], &'j Self)) {
+        if self.fields.flat().is_some_and(|flat| !flat.has_records()) {
+            return;
+        }
         for (link, inner, _) in self.places().filter(|(link, ..)| self.segment_of(link).is_some()) {
             address.push(link);
             inner.id().into_iter().for_each(|id| visit(id, address, inner));

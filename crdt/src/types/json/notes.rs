@@ -142,20 +142,23 @@ impl<A: Actor> Note<A> {
 }
 
 impl<A: Actor> Json<A> {
+    /// Returns the counter of this place, which also holds its notes.
+    pub(super) fn increments(&self) -> Option<&Counter<A>> {
+        self.fields.open()?.increments.store()
+    }
+
+    fn labels(&self) -> impl Iterator<Item = (&Dot<A>, &[Seen<A>])> {
+        self.increments().into_iter().flat_map(Counter::labels)
+    }
+
     /// Iterates over the dots and kinds of the notes at this place.
     pub(super) fn note_kinds(&self) -> impl Iterator<Item = (&Dot<A>, Kind)> {
-        self.fields
-            .increments
-            .store()
-            .into_iter()
-            .flat_map(Counter::labels)
-            .filter_map(|(dot, it)| Some((dot, Kind::of(it)?)))
+        self.labels().filter_map(|(dot, it)| Some((dot, Kind::of(it)?)))
     }
 
     /// Returns the notes of some kinds at this place, with their dots.
     pub(super) fn notes(&self, kinds: &[Kind]) -> Vec<(&Dot<A>, Note<A>)> {
-        let labels = self.fields.increments.store().into_iter().flat_map(Counter::labels);
-        let wanted = labels.filter(|(_, marks)| Kind::of(marks).is_some_and(|kind| kinds.contains(&kind)));
+        let wanted = self.labels().filter(|(_, marks)| Kind::of(marks).is_some_and(|kind| kinds.contains(&kind)));
         wanted.filter_map(|(dot, marks)| Some((dot, Note::from_marks(marks)?))).collect()
     }
 

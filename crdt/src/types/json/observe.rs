@@ -43,7 +43,9 @@ impl<'o, A: Actor> Observer<'o, A> {
         let (root, carried) = &self.roots[side];
         carried.get_or_init(|| {
             let mut all = CausalContext::new();
-            root.each_place(&mut |_, place, _| place.notes(&MOVES).iter().for_each(|(_, note)| all.union(&note.dots)));
+            root.each_open_place(&mut |_, place, _| {
+                place.notes(&MOVES).iter().for_each(|(_, note)| all.union(&note.dots))
+            });
             all
         })
     }
@@ -51,6 +53,9 @@ impl<'o, A: Actor> Observer<'o, A> {
     /// `is_away` says whether this place or one around it is a removed element, or is moved by the delta. Its value is then
     /// listed with that element, or at its destination.
     fn visit(&mut self, (ours, is_removed): (&Json<A>, bool), theirs: &Json<A>, mut is_away: bool) {
+        if self.has_nothing_to_note(ours, theirs) {
+            return;
+        }
         is_away |= is_removed || self.is_moved(theirs);
         self.their_notes(ours, theirs, is_away);
         self.our_notes((ours, is_removed), theirs);
@@ -70,6 +75,12 @@ impl<'o, A: Actor> Observer<'o, A> {
             self.visit(own, inner, is_away);
             self.address.pop();
         }
+    }
+
+    /// Returns whether neither side has a note, and the delta removes nothing. Flat values then stay flat.
+    fn has_nothing_to_note(&self, ours: &Json<A>, theirs: &Json<A>) -> bool {
+        let stays = || ours.fields.flat().is_some_and(|flat| flat.is_outside(self.merge.gone()));
+        (theirs.fields.flat().is_some() || theirs.fields.is_blank()) && (ours.fields.is_blank() || stays())
     }
 
     fn is_moved(&self, theirs: &Json<A>) -> bool {

@@ -35,14 +35,28 @@ impl<A: Actor> Json<A> {
 
     /// Visits this place and all inside it, by ascending address.
     pub(super) fn each_place<'j>(&'j self, visit: &mut Visit<'_, 'j, A>) {
-        self.visit_places(&mut Vec::new(), false, visit);
+        self.visit_places(&mut Vec::new(), false, true, visit);
     }
 
-    fn visit_places<'j>(&'j self, address: &mut Address<A>, is_removed: bool, visit: &mut Visit<'_, 'j, A>) {
+    /// Like [`Self::each_place`], for a search for notes and counters. It leaves out flat values, which have neither.
+    pub(super) fn each_open_place<'j>(&'j self, visit: &mut Visit<'_, 'j, A>) {
+        self.visit_places(&mut Vec::new(), false, false, visit);
+    }
+
+    fn visit_places<'j>(
+        &'j self,
+        address: &mut Address<A>,
+        is_removed: bool,
+        unpacks: bool,
+        visit: &mut Visit<'_, 'j, A>,
+    ) {
+        if !unpacks && self.fields.flat().is_some() {
+            return;
+        }
         visit(address, self, is_removed);
         for (link, inner, is_removed) in self.places() {
             address.push(link);
-            inner.visit_places(address, is_removed, visit);
+            inner.visit_places(address, is_removed, unpacks, visit);
             address.pop();
         }
     }
@@ -62,7 +76,10 @@ impl<A: Actor> Json<A> {
 
     /// Returns the id of a record.
     pub(super) fn id(&self) -> Option<Value> {
-        ID_NAMES.iter().find_map(|name| self.key(name)).map(Self::to_value)
+        match self.fields.shown_flat() {
+            Some(flat) => ID_NAMES.iter().find_map(|name| flat.member(name)),
+            None => ID_NAMES.iter().find_map(|name| self.key(name)).map(Self::to_value),
+        }
     }
 
     /// Returns the first record in the array whose id has this JSON text. O(n).

@@ -1,6 +1,6 @@
 //! Merging, undo and encoding of a [`Json`]: those of its fields, and the upkeep of its views.
 
-use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, Reader};
+use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, DoubleSpentDot, Hlc, Reader};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::defaults::Defaults;
@@ -11,8 +11,11 @@ use crate::kernel::runs::{VisitRun, run_of};
 use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
+use crate::sequence::seq::appended::Role;
 use crate::types::json::atom::Atom;
+use crate::types::json::body::Body;
 use crate::types::json::creations::creations;
+use crate::types::json::flat::Flat;
 use crate::types::json::follow::Moves;
 use crate::types::json::notes::Kind;
 use crate::types::json::observe::Observer;
@@ -57,7 +60,24 @@ store_bytes!(Fields<A: ActorBytes> by A, "json" {
 
 impl<A: Actor> Json<A> {
     pub(super) fn of(fields: Fields<A>) -> Self {
-        Self { fields, views: None }
+        Self { fields: Body::Open(fields), views: None }
+    }
+
+    pub(super) fn of_flat(flat: Flat<A>) -> Self {
+        Self { fields: Body::Flat(flat), views: None }
+    }
+
+    /// Merges without unpacking either side, if the other is all new here or changes nothing. Returns whether it has.
+    fn join_flat(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>, role: Role) -> bool {
+        match (self.fields.flat(), other.fields.flat()) {
+            (Some(ours), Some(new)) => ours.is_same(new),
+            (Some(ours), None) => other.fields.is_blank() && ours.is_outside(theirs),
+            (None, Some(new)) if self.fields.is_blank() && new.is_outside(own) => {
+                *self = Self::of_flat(new.copy_as(role, self.fields.is_listed()));
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Returns the value as it would be if only these dots were live.
@@ -83,16 +103,74 @@ impl<A: Actor> DotStore for Json<A> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ fields } agrees group walks shows);
+    fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<A>> {
+        if self.fields.is_blank() || other.fields.is_blank() || self.fields.is_same_flat(&other.fields) {
+            return Ok(());
+        }
+        self.fields.agrees(&other.fields.peek())
+    }
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
-        self.fields.join(own, &other.fields, theirs);
-        self.update_views(None);
+        if !self.join_flat(own, other, theirs, Role::State) {
+            self.fields.join(own, &other.fields.peek(), theirs);
+            self.update_views(None);
+        }
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, theirs: &CausalContext<A>) {
-        self.fields.join_delta(own, &delta.fields, theirs);
-        self.update_views(Some((own, delta, theirs)));
+        if !self.join_flat(own, delta, theirs, Role::State) {
+            self.fields.join_delta(own, &delta.fields.peek(), theirs);
+            self.update_views(Some((own, delta, theirs)));
+        }
+    }
+
+    fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
+        if !self.join_flat(own, other, theirs, Role::Delta) {
+            self.fields.group(own, &other.fields.peek(), theirs);
+        }
+    }
+
+    fn is_bottom(&self) -> bool {
+        self.fields.open().is_some_and(Fields::is_bottom)
+    }
+
+    fn each_dot(&self, visit: &mut dyn FnMut(&Dot<A>)) {
+        match &self.fields {
+            Body::Open(fields) => fields.each_dot(visit),
+            Body::Flat(flat) => flat.each_dot(visit),
+        }
+    }
+
+    fn each_waiting(&self, visit: &mut dyn FnMut(&Dot<A>)) {
+        if !self.fields.flat().is_some_and(Flat::is_in_state) {
+            self.fields.peek().each_waiting(visit);
+        }
+    }
+
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, A>) {
+        match self.fields.flat() {
+            Some(flat) if other.fields.is_blank() => flat.each_run(visit),
+            _ if self.fields.is_blank() || self.fields.is_same_flat(&other.fields) => {}
+            _ => self.fields.peek().each_stray(&other.fields, visit),
+        }
+    }
+
+    fn shows(&self) -> bool {
+        match &self.fields {
+            Body::Open(fields) => fields.shows(),
+            Body::Flat(flat) => flat.is_live(),
+        }
+    }
+
+    fn latest(&self) -> Hlc {
+        match &self.fields {
+            Body::Open(fields) => fields.latest(),
+            Body::Flat(flat) => flat.latest(),
+        }
+    }
+
+    fn list(&mut self) {
+        self.fields.list();
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
@@ -118,15 +196,21 @@ impl<A: Actor> DotStore for Json<A> {
     }
 
     fn part(&self, dots: &CausalContext<A>) -> Self {
-        Self::of(self.fields.part(dots))
+        match self.fields.flat().map(|flat| (flat, flat.overlap(dots))) {
+            Some((flat, (true, _))) => Self::of_flat(flat.copy_as(Role::Delta, false)),
+            Some((_, (_, false))) => Self::default(),
+            _ => Self::of(self.fields.peek().part(dots)),
+        }
     }
 
     fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
-        self.note_kinds().next().is_none().then(|| self.fields.renumbered(number).map(Self::of))?
+        // A flat value is small enough as it is.
+        let fields = self.fields.open().filter(|_| self.note_kinds().next().is_none())?;
+        fields.renumbered(number).map(Self::of)
     }
 
     fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
-        let Fields { atoms, increments, text, array, object } = &self.fields;
+        let Fields { atoms, increments, text, array, object } = &*self.fields.peek();
         let counter = increments.store().map(|counter| Self::renamed_counter(counter, renaming));
         // A default that has moved is none at its new place.
         let least = if renaming.is_move() { INITIAL.next(0) } else { INITIAL };
@@ -169,7 +253,10 @@ impl<A: Actor> DotStore for Json<A> {
     /// The reset of a number stays while its place has a value: an increment of a device that is away still needs it. The
     /// source and the destination of a move keep their tombstones, on which edits that follow it may be anchored.
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
-        let Fields { atoms, increments, text, array, object } = &self.fields;
+        if self.fields.flat().is_some_and(|flat| flat.is_live() || flat.is_outside(&cut.removed)) {
+            return;
+        }
+        let Fields { atoms, increments, text, array, object } = &*self.fields.peek();
         let mut replaced = self.notes(&[Kind::Listed]);
         replaced.retain(|(_, note)| self.has_replaced(note));
         let is_kept = |(dot, kind): &(&Dot<A>, Kind)| {
@@ -195,7 +282,11 @@ impl<A: Actor> DotStore for Json<A> {
 
     /// Events and undo leave the losing creations out.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
-        let mut removed = self.fields.removed_by(&delta.fields, removal);
+        let stays = |flat: &Flat<A>| flat.is_outside(&removal.dots);
+        if (delta.fields.is_blank() || delta.fields.flat().is_some()) && self.fields.flat().is_some_and(stays) {
+            return Self::default();
+        }
+        let mut removed = self.fields.removed_by(&delta.fields.peek(), removal);
         if let Some(views) = self.views.as_ref().filter(|_| !removal.includes_hidden) {
             let rivals = views.array.iter().chain(self.text_view().map(|view| &view.rivals));
             let is_loser = |dot: &Dot<A>| rivals.clone().any(|rivals| rivals.is_losers_atom(dot));
@@ -291,15 +382,24 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
-        self.fields.write(to);
+        match self.fields.flat() {
+            Some(flat) if !to.omits_anchors => flat.write(to),
+            _ => self.fields.peek().write(to),
+        }
     }
 
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        Ok(Self::of(Fields::read(from)?).with_views_if_state(from))
+        let atoms = Atoms::read(from)?;
+        if let Some(flat) = Flat::read(&atoms, from) {
+            return Ok(Self::of_flat(flat));
+        }
+        let (increments, text) = (Boxed::read(from)?, Boxed::read(from)?);
+        let (array, object) = (Boxed::read(from)?, Boxed::read(from)?);
+        Ok(Self::of(Fields { atoms, increments, text, array, object }).with_views_if_state(from))
     }
 
     fn unload(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>) {
-        self.fields.unload(wanted, path, visit);
+        self.fields.peek().unload(wanted, path, visit);
     }
 
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
@@ -307,7 +407,7 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<A>) {
-        self.fields.write_tagged(to);
+        self.fields.peek().write_tagged(to);
     }
 
     fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
@@ -315,6 +415,13 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        // A value is flat only until its first change.
+        if self.fields.flat().is_some() {
+            if !effect.into_iter().all(Self::is_bottom) {
+                to.push(ChangeKind::Value);
+            }
+            return;
+        }
         let parts = effect.map(|it| &it.fields);
         // A container without an atom of an edit may change its kind with its contents.
         let atoms = &self.fields.atoms;
@@ -353,11 +460,12 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
 
     /// An array or a text is one unit with the atoms that enclose it.
     fn each_unit(&self, walk: &mut Units<A>) {
-        let mut atoms = self.fields.atoms.iter();
+        let fields = self.fields.peek();
+        let mut atoms = fields.atoms.iter();
         if atoms.any(|(dot, atom)| matches!(atom.value, Atom::Array | Atom::Text) && walk.is_drafted(dot)) {
             walk.concurrent(self);
         } else {
-            self.fields.each_unit(walk);
+            fields.each_unit(walk);
         }
     }
 

@@ -25,7 +25,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         renames: &mut Renames<A>,
     ) -> Result<(), Error<A>> {
         let (mut moves, mut arrivals) = (Vec::new(), BTreeMap::new());
-        added.each_place(&mut |address, place, _| {
+        added.each_open_place(&mut |address, place, _| {
             moves.extend(place.notes(&[Kind::Moved]).into_iter().map(|(_, note)| (address.to_vec(), note)));
             arrivals.extend(place.notes(&[Kind::Arrived]).into_iter().map(|(_, note)| (note.id, address.to_vec())));
         });
@@ -36,7 +36,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let (live, mut restored, mut ways_back) = (base.dots(), removed.dots(), Vec::new());
         // Counters and notes are not written again. They follow the move back, as the edits of others do.
         let (mut following, mut runs, mut reverted) = (CausalContext::new(), Vec::new(), held(added));
-        removed.each_place(&mut |_, place, _| {
+        removed.each_open_place(&mut |_, place, _| {
             following.union(&place.fields.increments.dots());
             runs.extend(place.fields.increments.store().into_iter().flat_map(Counter::runs));
         });

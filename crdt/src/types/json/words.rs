@@ -179,7 +179,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(super) fn repair_words(&mut self) -> Result<bool, Error<A>> {
         let mut found = None;
         self.base.into_iter().for_each(|root| {
-            root.each_place(&mut |address, place, _| {
+            root.each_open_place(&mut |address, place, _| {
                 if found.is_none() && place.note_kinds().any(|(_, kind)| kind == Kind::Replaced) {
                     found = Overlap::in_text(place).map(|overlap| (address.to_vec(), overlap));
                 }

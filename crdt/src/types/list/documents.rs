@@ -1,15 +1,45 @@
 //! The operations on a [`List`] that only a JSON value needs.
 
-use causal::{Actor, CausalContext, Dot};
+use causal::{Actor, CausalContext, Dot, Hlc};
+use smallvec::SmallVec;
 
 #[cfg(feature = "hub")]
 use crate::kernel::rebase::Rebase;
-#[cfg(feature = "hub")]
-use crate::types::list::{Item, Slot};
-use crate::types::list::{ItemId, List};
-use crate::{DotStore, Edit, Error};
+use crate::sequence::seq::appended::Role;
+use crate::types::list::{Item, ItemId, List, Slot};
+use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq};
 
 impl<A: Actor, S: DotStore<Actor = A>> List<S> {
+    /// Builds a list that was only appended to, from the dots and times of its slots. Without `next_value` they are tombstones.
+    pub(crate) fn appended(
+        slots: impl Iterator<Item = (Dot<A>, Hlc)> + Clone,
+        next_value: Option<impl FnMut() -> S>,
+        role: Role,
+    ) -> Self {
+        let id_before = |slot: &Dot<A>| ItemId(Dot { actor: slot.actor.clone(), counter: slot.counter - 1 });
+        let is_live = next_value.is_some();
+        let mut runs = slots.clone().map(|(dot, at)| {
+            let values =
+                if is_live { SmallVec::from_buf([Slot { item: id_before(&dot), at }]) } else { SmallVec::new() };
+            (dot, 1, values)
+        });
+        let sequence = Seq::appended(&mut || runs.next(), role);
+        let Some(mut next_value) = next_value else { return Self::of(sequence, AwMap::default()) };
+        let items = slots.map(|(slot, _)| {
+            let (id, mut present) = (id_before(&slot), DotSet::new());
+            present.insert(id.0.clone(), ());
+            (id, Item { present, value: next_value() })
+        });
+        Self::of(sequence, AwMap::ascending(items))
+    }
+
+    /// Estimates the bytes that its slots and items take on the heap, without what the values take there.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let view = self.index.as_ref().and_then(|index| index.view.as_ref());
+        self.slots.heap_bytes() + view.map_or(0, Seq::heap_bytes) + self.items.heap_bytes()
+    }
+
     /// Iterates over the elements, hidden or not, each with a dot by which it is present.
     pub(crate) fn all_elements<'l>(&'l self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
     where
