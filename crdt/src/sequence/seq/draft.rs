@@ -121,6 +121,10 @@ impl Draft {
 }
 
 impl Overlay {
+    pub(crate) fn pieces(&self) -> &Rope<Piece> {
+        &self.pieces
+    }
+
     /// Returns the pieces of a range. O(log pieces + those returned).
     pub(crate) fn range(&self, range: Range<usize>) -> SmallVec<[Piece; 1]> {
         let (place, offset) = self.pieces.find(range.start).unzip();

@@ -59,24 +59,24 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
 impl<A: Actor> Edit<'_, Seq<A, char>> {
     /// Like [`Seq::offset_at`], including this edit's changes.
     pub(crate) fn offset_at(&mut self, unit: Unit, index: usize) -> TextOffset {
-        let (base, len) = (self.base, self.len());
+        let (base, Seq { order, draft, .. }) = (self.base, &mut *self.delta);
         let before = |unit, index| base.map(|base| base.offset_at(unit, index, |it| *it)).unwrap_or_default();
-        let Some(overlay) = self.delta.draft.overlay(base.map_or(0, Seq::len)) else { return before(unit, index) };
-        let mut passed = TextOffset::default();
-        for piece in overlay.range(0..len.min(index.saturating_add(1))) {
-            let end = passed.chars + piece.len();
-            passed = match piece {
-                Piece::New { .. } => advance(passed, unit, index, self.values(passed.chars..end).into_iter()),
-                Piece::Before(range) => {
-                    let [first, last] = [range.start, range.end].map(|index| before(Unit::Char, index));
-                    let wanted = first.of(unit).saturating_add(index - passed.of(unit));
-                    passed.plus(if wanted < last.of(unit) { before(unit, wanted) } else { last }.minus(first))
-                }
-            };
-            if passed.chars < end {
-                break;
+        let Some(overlay) = draft.overlay(base.map_or(0, Seq::len)) else { return before(unit, index) };
+        // Returns the last position in a piece that is at most so many units after its start.
+        let within = |piece: &Piece, count: usize| match piece {
+            Piece::New { id, len } => {
+                let characters = (0..*len).filter_map(|at| order.span_of(id.plus(at)));
+                advance(TextOffset::default(), unit, count, characters.map(|(span, offset)| span.values[offset]))
             }
+            Piece::Before(range) => {
+                let [first, last] = [range.start, range.end].map(|index| before(Unit::Char, index));
+                let wanted = first.of(unit).saturating_add(count);
+                if wanted < last.of(unit) { before(unit, wanted) } else { last }.minus(first)
+            }
+        };
+        match overlay.pieces().seek(unit, index, &|piece| within(piece, usize::MAX)) {
+            (passed, Some(piece)) => passed.plus(within(piece, index - passed.of(unit))),
+            (passed, None) => passed,
         }
-        passed
     }
 }
