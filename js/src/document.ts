@@ -2,7 +2,7 @@ import { type Change, applyChanges } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
-import { type Engine, type Json, type JsonInput, type Response, concat, jsonEngine, stringify } from "./engine.js";
+import { type Engine, type Json, type JsonInput, type Response, concat, jsonEngine, parse, stringify } from "./engine.js";
 import { isLeaving, onLeave } from "./page.js";
 import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
 import { type Log, Overtaken, type Rescued, type Storage, type Summary, type Unread } from "./storage.js";
@@ -72,8 +72,10 @@ interface Batch {
   reject(error: unknown): void;
 }
 
-/** The time without an edit after which a document stores that its edits are confirmed. */
+/** The time without an edit after which a document stores that its edits are confirmed, and a snapshot if its log is long. */
 const SAVE_MS = 1_000;
+/** The bytes that a holder appends to a log before it considers a snapshot. */
+const APPENDED_BYTES = 8 * 1024;
 
 /** The largest log, and the longest JSON, of a document whose value goes into its summaries. */
 const SMALL_BYTES = 32 * 1024;
@@ -112,6 +114,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #isSummaryDue = false;
   #keepsValue = false;
   #logBytes = 0;
+  #appendedBytes = 0;
   #saved: Saved = "cluster";
   /** The number of changes that wait for their turn. Later edits wait behind them. */
   #queued = 0;
@@ -364,7 +367,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** Stops following the document, after the edits that were begun. The copy stays in storage, and the client uploads its edits. */
   close(): Promise<void> {
     const close = async (): Promise<void> => {
-      const save = (): Promise<void> => this.#beginTurn().then(() => (this.#noteConfirmed(), this.#flush()));
+      const save = (): Promise<void> => this.#beginTurn().then(() => (this.#saveNow(), this.#flush()));
       // If only the confirmations are lost, the next connection repeats them.
       if (this.#save || this.#batch) await save().catch((error: unknown) => this.#discard(error));
       await this.#rescue;
@@ -403,7 +406,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   #get(path: unknown): Json | undefined {
-    const { result } = this.#call<string | Json[]>("get", stringifyPath(path));
+    const { result, blobs } = this.#call<string | Json[]>("get", stringifyPath(path));
+    if (blobs[0]) return parse(blobs[0]);
     return typeof result === "string" ? result : result[0];
   }
 
@@ -628,6 +632,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     }
     messages.forEach((message) => this.#channel?.send(message));
     this.#count(unsent);
+    this.#appendedBytes = replaces ? 0 : this.#appendedBytes + written!.length;
+    if (this.#appendedBytes > APPENDED_BYTES && !this.#closed) this.#saveSoon();
     if (peers && JSON.stringify(peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = peers));
     this.#polled = status ?? this.#polled;
     const hasEditedSince = this.#batch !== undefined && this.#polled.state === "synced";
@@ -652,7 +658,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return { isUnsent: unsent > 0, json: json && json.length <= SMALL_BYTES ? json : undefined };
   }
 
-  #noteConfirmed(): void {
+  #saveNow(): void {
     this.#call("save");
     this.#save = undefined;
   }
@@ -664,11 +670,14 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
   }
 
+  #saveSoon(): void {
+    clearTimeout(this.#save);
+    this.#save = setTimeout(() => this.#inBackground(() => this.#saveNow()), SAVE_MS);
+    this.#appendedBytes = 0;
+  }
+
   #count(unsent: number): void {
-    if (unsent < this.#unsent) {
-      clearTimeout(this.#save);
-      this.#save = setTimeout(() => this.#inBackground(() => this.#noteConfirmed()), SAVE_MS);
-    }
+    if (unsent < this.#unsent) this.#saveSoon();
     if (unsent !== this.#unsent) this.emit("unsent", (this.#unsent = unsent));
   }
 

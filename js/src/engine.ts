@@ -51,6 +51,10 @@ export function stringify(value: unknown): string {
   }).slice(1, -1);
 }
 
+export function parse(json: Uint8Array): Json {
+  return JSON.parse(decoder.decode(json)) as Json;
+}
+
 export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const all = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
   parts.reduce((at, part) => (all.set(part, at), at + part.length), 0);

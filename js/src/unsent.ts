@@ -11,6 +11,8 @@ export class Unsent extends Emitter<{ change: undefined }> {
   /** The keys that may have unsent edits, as far as the storage tells. A copy in memory knows better. */
   #stored = new Set<string>();
   readonly #loaded = new Map<string, Document>();
+  /** Those of them whose edits are on their way to the cluster. */
+  readonly #busy = new Set<Document>();
   /** The copies of deleted documents. Their edits will never be uploaded. */
   readonly #deleted = new Set<string>();
   /** The time at which another tab last wrote to each key. */
@@ -40,15 +42,17 @@ export class Unsent extends Emitter<{ change: undefined }> {
 
   /** Returns how far the edits of the documents with a prefix have come. */
   savedOf(prefix: string): Saved {
-    const states = this.#loadedWith(prefix).map((document) => document.saved);
-    if (!this.#isKnown || this.#hasStored(prefix)) states.push("device");
-    return WORST_FIRST.find((state) => states.includes(state)) ?? "cluster";
+    let worst: Saved = !this.#isKnown || this.#hasStored(prefix) ? "device" : "cluster";
+    for (const { key, saved } of this.#busy) {
+      if (key.startsWith(prefix) && WORST_FIRST.indexOf(saved) < WORST_FIRST.indexOf(worst)) worst = saved;
+    }
+    return worst;
   }
 
   /** Returns the status that the unsent edits of the documents with a prefix amount to. */
   statusOf(prefix: string): Status {
-    const failed = this.#loadedWith(prefix).find(({ saved, status }) => saved !== "cluster" && status.state === "failed");
-    return failed?.status ?? { state: this.savedOf(prefix) === "cluster" ? "synced" : "syncing" };
+    for (const { key, status } of this.#busy) if (key.startsWith(prefix) && status.state === "failed") return status;
+    return { state: this.savedOf(prefix) === "cluster" ? "synced" : "syncing" };
   }
 
   /** Follows a copy in memory until `release`. */
@@ -56,6 +60,9 @@ export class Unsent extends Emitter<{ change: undefined }> {
     const onChange = (): void => {
       if (document.status.state === "deleted") this.#deleted.add(document.key);
       else if (!document.isClosed) this.#deleted.delete(document.key);
+      const isBusy = document.saved !== "cluster" && this.#loaded.get(document.key) === document && !this.#deleted.has(document.key);
+      if (isBusy) this.#busy.add(document);
+      else this.#busy.delete(document);
       this.emit("change", undefined);
     };
     this.#loaded.set(document.key, document);
@@ -64,8 +71,10 @@ export class Unsent extends Emitter<{ change: undefined }> {
     onChange();
   }
 
-  release({ key, unsent }: Document): void {
+  release(document: Document): void {
+    const { key, unsent } = document;
     this.#loaded.delete(key);
+    this.#busy.delete(document);
     this.#note(key, unsent > 0);
     this.#closedMeanwhile.set(key, unsent > 0);
     this.emit("change", undefined);
@@ -107,10 +116,6 @@ export class Unsent extends Emitter<{ change: undefined }> {
   #note(key: string, isUnsent: boolean): void {
     if (isUnsent) this.#stored.add(key);
     else this.#stored.delete(key);
-  }
-
-  #loadedWith(prefix: string): Document[] {
-    return [...this.#loaded.values()].filter(({ key }) => key.startsWith(prefix) && !this.#deleted.has(key));
   }
 
   #hasStored(prefix: string): boolean {

@@ -260,3 +260,17 @@ test("a migration that two devices run offline has one effect", async () => {
   const expected = { tag: "red", tags: ["red", "blue"], title: "red", cents: 701 };
   assert.deepEqual([ann.value, bob.value, ann.allConflicts()], [expected, expected, []]);
 });
+
+test("a pause or closing replaces a long log with a snapshot", async () => {
+  for (const end of [(client) => client.close(), () => setTimeout(1_500)]) {
+    const storage = inMemory();
+    const [document, client] = await open("checkpoint", { storage, online: false });
+    const storedBytes = async () => (await (await storage.open(document.key)).read(true)).bytes.length;
+    for (let n = 0; n < 300; n += 1) await document.edit((draft) => draft.set(["n"], n));
+    const long = await storedBytes();
+    await end(client);
+    assert.ok((await storedBytes()) < long / 2, `${await storedBytes()} of ${long} bytes`);
+    await client.close();
+    assert.deepEqual((await open("checkpoint", { storage, online: false }))[0].value, { n: 299 });
+  }
+});

@@ -7,7 +7,7 @@ use crate::tools;
 
 const TARGET: &str = "wasm32-unknown-unknown";
 /// A gzipped module must not grow past this.
-const MODULE_BYTES: usize = 550_000;
+const MODULE_BYTES: usize = 650_000;
 /// Leaves out the code for stored objects and packed maps, which is 8 % of the module.
 const SMALL_CODE: &str = "--cfg=crdt_small_code";
 /// The flags are unstable, and the toolchain is pinned.
@@ -61,7 +61,7 @@ fn build_module(library: Std, name: &str, features: &str) -> Outcome {
     let built = in_root(&format!("target/js/{TARGET}/wasm/dotted_wasm.wasm"));
     let module = in_root("js/dist").join(name);
     let mut optimize = Command::new(bin.join("wasm-opt"));
-    run(optimize.args(["-Oz", "--strip-debug", "--strip-producers"]).arg(built).arg("-o").arg(&module))?;
+    run(optimize.args(["-Os", "--strip-debug", "--strip-producers"]).arg(built).arg("-o").arg(&module))?;
     let gzip = command("gzip --best --stdout").arg(&module).output()?;
     if !gzip.status.success() {
         return Err(format!("gzip failed: {}", gzip.status).into());

@@ -23,7 +23,7 @@ const TAIL_BYTES: usize = 5;
 /// The longest payload.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 1 << 31;
 /// Longer payloads are compressed if that shortens them.
-const COMPRESSED_FROM_BYTES: usize = 384;
+pub(crate) const COMPRESSED_FROM_BYTES: usize = 384;
 /// Higher levels take twice the time and save 3 % on text.
 const LEVEL: u8 = 3;
 
@@ -47,15 +47,15 @@ fn check(bytes: &[u8], offset: u64) -> [u8; 4] {
 /// Encodes a frame that starts at `offset`, or returns `None` if the payload is too long.
 pub(crate) fn encode(payload: &[u8], offset: u64) -> Option<Vec<u8>> {
     let mut frame = Vec::new();
-    append(payload, offset, &mut frame).map(|()| frame)
+    append(payload, offset, COMPRESSED_FROM_BYTES, &mut frame).map(|()| frame)
 }
 
 /// Like [`encode`], into a buffer.
-pub(crate) fn append(payload: &[u8], offset: u64, out: &mut Vec<u8>) -> Option<()> {
+pub(crate) fn append(payload: &[u8], offset: u64, compressed_from_bytes: usize, out: &mut Vec<u8>) -> Option<()> {
     if payload.len() > MAX_PAYLOAD_BYTES {
         return None;
     }
-    let compressed = (payload.len() >= COMPRESSED_FROM_BYTES).then(|| {
+    let compressed = (payload.len() >= compressed_from_bytes).then(|| {
         let mut body = Vec::new();
         put_varint(payload.len() as u64, &mut body);
         body.extend(miniz_oxide::deflate::compress_to_vec(payload, LEVEL));

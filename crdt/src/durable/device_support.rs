@@ -60,6 +60,13 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         self.undo = UndoStack::new(self.options.undo_steps);
     }
 
+    /// Stores what is pending. Replaces the log with a snapshot if that makes it much quicker to open.
+    pub(crate) fn checkpoint(&mut self) -> Result<(), Error<ActorId>> {
+        self.log.end_burst();
+        let wall_ms = (self.options.clock)();
+        self.flush(None, wall_ms)
+    }
+
     pub(crate) fn defer_edits(&mut self, is_needed: fn(&S) -> bool) {
         self.deferral.get_or_insert(Deferral { last_dot: 0, replaced: Vec::new(), is_needed });
     }

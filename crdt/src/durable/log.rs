@@ -4,7 +4,7 @@ use std::io;
 
 use causal::{ActorBytes, ActorId, DecodeError, Reader, Reason};
 
-use crate::bytes::frame::{self, Broken, HEAD_BYTES, MAX_PAYLOAD_BYTES};
+use crate::bytes::frame::{self, Broken, COMPRESSED_FROM_BYTES, HEAD_BYTES, MAX_PAYLOAD_BYTES};
 use crate::bytes::{put_counted, put_varint};
 use crate::durable::options::OpenError;
 use crate::durable::storage::Storage;
@@ -27,6 +27,8 @@ const NOTE: u8 = 4;
 const LEAST_RECORD_BYTES: u64 = 8 * 1024;
 /// Within this time of the last snapshot, the limit is that of [`burst_bytes`].
 const BURST_MS: u64 = 1_000;
+/// Shorter writes are not compressed. That would take longer than their edits, and the next snapshot replaces them.
+const COMPRESSED_RECORD_BYTES: usize = 4 * 1024;
 /// The unit in which a disk loses unsynced writes.
 const SECTOR_BYTES: usize = 512;
 
@@ -230,6 +232,12 @@ impl<T: Storage> Log<T> {
         Some(records)
     }
 
+    /// Notes that a burst of writes has ended, so that a snapshot may follow the last one at once.
+    #[cfg(feature = "hub")]
+    pub(super) fn end_burst(&mut self) {
+        self.rewritten_ms = 0;
+    }
+
     /// Makes the next write replace the storage's contents.
     pub(super) fn expire(&mut self) {
         self.len = None;
@@ -287,7 +295,8 @@ impl<T: Storage> Log<T> {
         next.into_iter().for_each(|record| self.add(record));
         let Some(len) = self.len.take_if(|_| !self.pending.is_empty()) else { return Ok(()) };
         self.frame.clear();
-        let stored = encode(&self.pending, len, &mut self.frame).and_then(|()| self.storage.append(&self.frame));
+        let stored = encode(&self.pending, len, COMPRESSED_RECORD_BYTES, &mut self.frame)
+            .and_then(|()| self.storage.append(&self.frame));
         stored.inspect_err(|_| self.pending.truncate(queued))?;
         (self.len, self.record_bytes) = (Some(len + self.frame.len() as u64), self.record_bytes + self.pending.len());
         self.clear_buffers();
@@ -321,11 +330,11 @@ impl<T: Storage> Log<T> {
         let state_start = payload.len();
         payload.extend(state.to_snapshot());
         let (mut frames, mut note) = (Vec::new(), Vec::new());
-        encode(&payload, 0, &mut frames)?;
+        encode(&payload, 0, COMPRESSED_FROM_BYTES, &mut frames)?;
         let snapshot_len = frames.len() as u64;
         if !self.note.is_empty() {
             Record::<S::Actor>::Note(&self.note).write(&mut note);
-            encode(&note, snapshot_len, &mut frames)?;
+            encode(&note, snapshot_len, COMPRESSED_FROM_BYTES, &mut frames)?;
         }
         self.len = None;
         self.storage.replace(&frames)?;
@@ -336,7 +345,7 @@ impl<T: Storage> Log<T> {
     }
 }
 
-fn encode(payload: &[u8], offset: u64, out: &mut Vec<u8>) -> io::Result<()> {
-    frame::append(payload, offset, out)
+fn encode(payload: &[u8], offset: u64, compressed_from_bytes: usize, out: &mut Vec<u8>) -> io::Result<()> {
+    frame::append(payload, offset, compressed_from_bytes, out)
         .ok_or_else(|| io::Error::new(io::ErrorKind::FileTooLarge, "the object exceeds 2 GiB"))
 }

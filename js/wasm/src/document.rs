@@ -146,7 +146,7 @@ impl<C: Contents> Document<C> {
             }
             "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),
-            "save" => device.save()?,
+            "save" => device.save().and_then(|()| device.checkpoint())?,
             "reset" => device.reset()?,
             "delete" => device.delete()?,
             "presence" => device.set_presence(argument)?,

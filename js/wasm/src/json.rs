@@ -58,9 +58,12 @@ impl Contents for JsonContents {
                     device.try_edit(|root| edit(&argument[0], root).inspect_err(|why| refusal = Some(why.to_string())));
                 refusal.map_or(outcome, |why| Err(why.into()))?;
             }
-            "get" => match device.at(&path(argument)?).map(Json::to_value) {
-                Some(text @ Value::String(_)) => return Ok(text),
-                other => return Ok(other.into_iter().collect()),
+            "get" => match device.at(&path(argument)?) {
+                Some(it) if it.is_object() || it.is_array() => blobs.push(it.to_string().into_bytes()),
+                found => match found.map(Json::to_value) {
+                    Some(text @ Value::String(_)) => return Ok(text),
+                    other => return Ok(other.into_iter().collect()),
+                },
             },
             "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
             "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),

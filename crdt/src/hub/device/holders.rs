@@ -29,6 +29,15 @@ impl<T: Storage, C: Content> Device<T, C> {
         Ok(self.durable.history().map(drop)?)
     }
 
+    /// Like [`Self::store`], for a pause in the edits. If the log has many, it replaces them with a snapshot, which opens faster.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn checkpoint(&mut self) -> Result<(), DeviceError> {
+        self.store()?;
+        Ok(self.durable.checkpoint()?)
+    }
+
     /// Takes in what another holder of the same storage has appended, such as another browser tab. Holders must take turns,
     /// and follow at the start of each. Returns `false` if the storage must be opened again instead, for [`Self::take_over`].
     #[must_use]
