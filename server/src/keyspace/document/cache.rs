@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use crdt::hub::{Author, Lives, Part, Problem, ProblemKind, Request};
 use crdt::prelude::{ActorId, EditError};
@@ -13,8 +14,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::config::Config;
 use crate::keyspace::document::{Absence, DEVICES, Document, Limit, absence, failure, overhead_bytes};
 
-/// The estimated memory of a decoded document: a factor per stored byte, plus a constant.
-const MEMORY_PER_BYTE: usize = 20;
+/// The estimated memory of a typed document's state, per stored byte.
+const TYPED_BYTES_PER_BYTE: usize = 20;
+/// The memory of any decoded document.
 const EMPTY_BYTES: usize = 1_024;
 /// The number of keys for which the node remembers its last change.
 const MAX_AUTHORS: usize = 100_000;
@@ -27,10 +29,41 @@ fn digest_of(key: &[u8], keys: &Keys<'_, '_>) -> Result<u64, Failure> {
     Ok(if digest == STALE_DIGEST { digest } else { digest ^ u64::from(keys.partition().number()) })
 }
 
+/// The estimated memory of a document.
+///
+/// It grows as commands unpack parts of the value, and measuring it visits all those. So it is measured again once the commands
+/// since have taken a nanosecond for each byte. They cannot have unpacked much more than that, and measuring takes far less.
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    bytes: usize,
+    work_since: Duration,
+}
+
+impl Size {
+    fn update(&mut self, document: &Document, work: Duration) {
+        self.work_since += work;
+        if self.work_since.as_nanos() >= self.bytes as u128 {
+            let typed = if document.hub.has_typed() { document.bytes() * TYPED_BYTES_PER_BYTE } else { 0 };
+            let bytes = EMPTY_BYTES + typed + document.hub.json_bytes() + document.hub.history_bytes();
+            *self = Self { bytes, work_since: Duration::ZERO };
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    document: Document,
+    /// The digest of its key.
+    digest: u64,
+    size: Size,
+    /// What it counts for in the cache.
+    bytes: usize,
+}
+
 #[derive(Debug)]
 struct Cached {
-    /// Each document with the digest of its key and its estimated memory, by stored name.
-    documents: LruCache<Vec<u8>, (Document, u64, usize)>,
+    /// By stored name.
+    documents: LruCache<Vec<u8>, Entry>,
     bytes: usize,
     authors: LruCache<u64, Author>,
     /// A random number, from which the actors of this process are derived.
@@ -72,8 +105,9 @@ impl Documents {
         (config, has_marks): (&'a Config, bool),
     ) -> Result<OpenDocument<'a>, Failure> {
         let name = keys.namespace().map_or(key.into(), |database| database.stored(key)).into_owned();
-        let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
-        let (mut document, cached_digest, _) = cached.unwrap_or_default();
+        let cached = self.with(|all| all.documents.pop(&name).inspect(|entry| all.bytes -= entry.bytes));
+        let Entry { mut document, digest: cached_digest, size, .. } = cached.unwrap_or_default();
+        let opened_at = Instant::now();
         let summary = keys.read(key, &Read::Summary)?;
         let digest = digest_of(key, keys)?;
         let is_other_type = summary.kind.is_some_and(|kind| kind != CellKind::Document);
@@ -92,6 +126,8 @@ impl Documents {
             digest,
             is_other_type,
             quota_bytes: u64::MAX,
+            size,
+            opened_at,
         })
     }
 }
@@ -111,6 +147,8 @@ pub(crate) struct OpenDocument<'a> {
     pub(crate) is_other_type: bool,
     /// The size that its writer's quota allows.
     quota_bytes: u64,
+    size: Size,
+    opened_at: Instant,
 }
 
 impl Deref for OpenDocument<'_> {
@@ -275,15 +313,39 @@ impl Drop for OpenDocument<'_> {
         if !document.exists() {
             return;
         }
-        let bytes = EMPTY_BYTES + name.len() + document.bytes() * MEMORY_PER_BYTE + document.hub.history_bytes();
+        self.size.update(&document, self.opened_at.elapsed());
+        let entry = Entry { document, digest: self.digest, size: self.size, bytes: self.size.bytes + name.len() };
         // Large documents take long to free, so that happens outside the lock.
         let mut evicted = Vec::new();
         self.cache.with(|cache| {
-            cache.bytes += bytes;
-            evicted.extend(cache.documents.put(name, (document, self.digest, bytes)).inspect(|it| cache.bytes -= it.2));
+            cache.bytes += entry.bytes;
+            evicted.extend(cache.documents.put(name, entry).inspect(|it| cache.bytes -= it.bytes));
             while cache.documents.len() > 1 && cache.bytes as u64 > self.config.document_cache_bytes.get() {
-                evicted.extend(cache.documents.pop_lru().map(|(_, it)| it).inspect(|it| cache.bytes -= it.2));
+                evicted.extend(cache.documents.pop_lru().map(|(_, it)| it).inspect(|it| cache.bytes -= it.bytes));
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn size_follows_what_commands_have_unpacked_once_they_have_taken_long_enough() {
+        let (mut document, mut size) = (Document::default(), Size::default());
+        let records: Value = (0..1_000).map(|id| json!({"id": id, "title": "a task"})).collect();
+        document.hub.edit(&mut Author::default(), 0, |root| root.set(records)).unwrap();
+        size.update(&document, Duration::ZERO);
+        let flat_bytes = size.bytes;
+        assert!((10_000..200_000).contains(&flat_bytes), "{flat_bytes}");
+
+        assert!((0..1_000).all(|at| document.json().index(at).and_then(|it| it.key("id")).is_some()));
+        size.update(&document, Duration::from_micros(1));
+        assert_eq!(size.bytes, flat_bytes);
+        size.update(&document, Duration::from_millis(1));
+        assert!(size.bytes > 5 * flat_bytes, "{}", size.bytes);
     }
 }
