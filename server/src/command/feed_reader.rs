@@ -1,21 +1,24 @@
 //! Reads a change feed from all its partitions, for `DOT.CHANGES`, server-sent events and the collections of devices.
 
 mod bases;
+pub(crate) mod router;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use replica::{
     Answer, CellKind, Context, FeedGap, FeedPage, FeedPosition, Namespace, Operation, PartitionId, Read, Request,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::acl::{Access, User};
 use crate::clients::feed_watches::{Heard, Stamp};
 use crate::command::feed_calls::{self, FeedCall, repairing};
 use crate::command::feed_reader::bases::Base;
+use crate::command::feed_reader::router::Route;
 use crate::command::slot_moves::fetch::fetch;
 use crate::keyspace::feeds::cursor::{Cursor, Header};
 use crate::keyspace::feeds::short_cursor::ShortCursor;
@@ -36,6 +39,8 @@ const MIN_PAGE: usize = 16;
 /// The pause before a partition that has failed is read again.
 const RETRY_TIME: Duration = Duration::from_millis(500);
 const LONGEST_CURSOR_TIME: Duration = Duration::from_secs(600);
+/// A routed reader moves all its positions this often within the feed's retention.
+const REFRESHES_PER_RETENTION: u32 = 50;
 
 /// A key that has changed, with its type unless it does not exist.
 pub(crate) type Change = (Vec<u8>, Option<CellKind>);
@@ -107,6 +112,8 @@ pub(crate) struct FeedReader {
     pending: VecDeque<PartitionId>,
     /// The node's watch of the feed, and the stamp up to which its changes are pending or read.
     watch: Option<(Arc<Heard>, Option<Stamp>)>,
+    /// Its place in the feed's router, and the time at which it reads all partitions that have changed.
+    route: Option<(Route, Instant)>,
     has_failed: bool,
 }
 
@@ -141,12 +148,40 @@ impl FeedReader {
         cursor.header.watched.take_if(|_| !follows);
         let watch = follows.then(|| (node.watch_feed(&feed.prefix), cursor.header.watched));
         let (node, prefix, pending) = (Arc::clone(node), prefix.to_vec(), VecDeque::new());
-        let mut reader = Self { node, feed, database, prefix, cursor, base, pending, watch, has_failed: false };
+        let mut reader =
+            Self { node, feed, database, prefix, cursor, base, pending, watch, route: None, has_failed: false };
         reader.check_feed()?;
         if from == b"$" {
             reader.skip_to_now().await?;
         }
         Ok(reader)
+    }
+
+    /// Makes a reader that follows several partitions wait for a [router], if one can run. Call it before a read.
+    pub(crate) async fn use_router(&mut self) {
+        let is_routable = self.database == Namespace::default() && self.partitions().len() > 1;
+        let route = if is_routable { Route::open(&self.feed.prefix, &self.prefix, &self.node).await } else { None };
+        // The stamp of another watch or router makes it read every partition.
+        let heard = route.as_ref().map_or_else(|| self.node.watch_feed(&self.feed.prefix), Route::found);
+        self.watch = Some((heard, self.cursor.header.watched));
+        self.route = route.map(|route| (route, Instant::now()));
+    }
+
+    /// Returns whether it can [sleep](Self::sleep) until its next change.
+    pub(crate) fn can_sleep(&self) -> bool {
+        self.route.is_some() && self.has_caught_up()
+    }
+
+    /// Like [`Self::changed`], and holds only the text of its [cursor](Self::cursor) meanwhile. It must not be cancelled.
+    pub(crate) async fn sleep(&mut self, cursor: &str) {
+        let Some((route, refresh_at)) = &self.route else { return };
+        self.cursor.positions.clear();
+        self.pending.shrink_to_fit();
+        let _ = timeout_at(*refresh_at, route.changed()).await;
+        self.cursor = Cursor::decode_stored(cursor).expect("it has encoded that cursor");
+        if route.has_ended() {
+            self.use_router().await;
+        }
     }
 
     fn check_feed(&self) -> Result<(), Reply> {
@@ -182,14 +217,30 @@ impl FeedReader {
         partitions
     }
 
-    /// Adds the partitions that have changed to the pending ones: all, unless it has a watch.
-    fn add_pending(&mut self) {
-        let stamp = self.watch.as_ref().map(|(heard, _)| heard.versions.stamp());
-        let mut changed = self.partitions();
-        if let Some((heard, known)) = &mut self.watch {
-            changed.retain(|partition| heard.versions.has_changed(*partition, *known));
-            *known = stamp;
+    /// Returns the partitions that may have changes of its keys since the last call: all, unless it has a watch.
+    fn take_changed(&mut self) -> BTreeSet<PartitionId> {
+        let mut changed = BTreeSet::new();
+        // Positions that stayed behind for ever would pass the retention.
+        let refresh_time = self.cursor_time().max(Duration::from_secs(self.feed.retention_s) / REFRESHES_PER_RETENTION);
+        if let Some((route, refresh_at)) = &mut self.route {
+            changed = route.take();
+            if Instant::now() < *refresh_at {
+                return changed;
+            }
+            *refresh_at = Instant::now() + refresh_time;
         }
+        let mut partitions = self.partitions();
+        if let Some((heard, known)) = &mut self.watch {
+            let stamp = heard.versions.stamp();
+            partitions.retain(|partition| heard.versions.has_changed(*partition, *known));
+            *known = Some(stamp);
+        }
+        changed.append(&mut partitions);
+        changed
+    }
+
+    fn add_pending(&mut self) {
+        let mut changed = self.take_changed();
         self.pending.iter().for_each(|partition| _ = changed.remove(partition));
         let next = self.cursor.header.next_partition;
         let (later, earlier): (Vec<_>, Vec<_>) = changed.into_iter().partition(|it| it.number() >= next);
@@ -219,6 +270,15 @@ impl FeedReader {
         count: usize,
         wanted: impl Fn(&[u8]) -> bool + Sync,
     ) -> Result<Vec<Change>, Reply> {
+        self.read_where(count, |_, key| wanted(key)).await
+    }
+
+    /// Like [`Self::read`], and `wanted` also gets the partition of each change.
+    async fn read_where(
+        &mut self,
+        count: usize,
+        wanted: impl Fn(PartitionId, &[u8]) -> bool + Sync,
+    ) -> Result<Vec<Change>, Reply> {
         self.has_failed = true;
         self.check_feed()?;
         let _pass = self.node.pass(&Footprint::AnyKey(Vec::new()), None).await?;
@@ -237,7 +297,7 @@ impl FeedReader {
                     Err(why) => failed.push((partition, why)),
                     Ok(_) if batch.is_full() => unread.push(partition),
                     Ok(page) => {
-                        let taken = batch.take(&page, &wanted);
+                        let taken = batch.take(&page, |key| wanted(partition, key));
                         if !page.advance(self.cursor.positions.entry(partition).or_default(), taken) {
                             self.pending.push_back(partition);
                         }
@@ -259,6 +319,7 @@ impl FeedReader {
 
     async fn read_page(&self, partition: PartitionId, count: usize) -> Result<FeedPage, Reply> {
         let node = &self.node;
+        node.feeds.reads.fetch_add(1, Relaxed);
         let position: FeedPosition = self.cursor.positions.get(&partition).cloned().unwrap_or_default();
         let call = FeedCall::Read {
             feed: self.feed.prefix.clone().into(),

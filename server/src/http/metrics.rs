@@ -177,6 +177,8 @@ fn register_devices(registry: &mut Registry, node: &Node) {
     gauge(registry, "open_documents", "Documents that this node's devices have open", documents as u64);
     let refused = ConstCounter::new(node.sync.devices.refused.load(Ordering::Relaxed));
     registry.register("devices_refused", "Connections of devices that had no valid token", refused);
+    let feed_reads = ConstCounter::new(node.feeds.reads.load(Ordering::Relaxed));
+    registry.register("feed_reads", "Reads of one partition's change feed, by this node's consumers", feed_reads);
     let over_quota = ConstCounter::new(node.sync.devices.over_quota.load(Ordering::Relaxed));
     registry.register(
         "devices_over_quota",

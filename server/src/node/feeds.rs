@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use replica::wal::Changes;
@@ -10,6 +11,7 @@ use replica::{Capabilities, Decisions, NodeId, PartitionId, Undecided};
 use tokio::sync::watch;
 
 use crate::clients::feed_watches::{FeedNews, FeedWatches, Heard, Watch};
+use crate::command::feed_reader::router::Routers;
 use crate::keyspace::feeds::short_cursor::BaseName;
 use crate::keyspace::feeds::{self, Feeds, Ids};
 use crate::node::Node;
@@ -28,6 +30,9 @@ pub(crate) struct NodeFeeds {
     /// Receivers are also woken by a change of the members.
     pub(crate) known: watch::Sender<Feeds>,
     pub(crate) watches: FeedWatches,
+    pub(crate) routers: Routers,
+    /// The pages that this node's readers have asked partitions for.
+    pub(crate) reads: AtomicU64,
     /// The last base of cursors that this node has stored, by the prefix of its feed.
     pub(crate) latest_bases: tokio::sync::Mutex<HashMap<Vec<u8>, BaseName>>,
 }

@@ -6,7 +6,8 @@ use std::path::Path;
 use client::{Client, Collection, CollectionEvent, DeviceError, Options, ProblemKind, Status, json};
 
 use crate::device_sync::{HTTP, TIMEOUT, until, url};
-use crate::support::{Process, dotted, in_memory, stdout_of};
+use crate::quotas::metric;
+use crate::support::{Process, dotted, in_memory, stdout_of, three_nodes_with};
 
 fn with_feed(retention: &str, flags: &[&str]) -> Process {
     let node = in_memory(&[&HTTP[..], flags].concat());
@@ -150,4 +151,59 @@ fn token_limits_a_collection_and_a_wider_one_gets_the_rest() {
     assert_eq!(node.client().run("DBSIZE"), "3");
     document.reset().unwrap();
     until(|| notes.keys() == ["n:c1"]);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn idle_collections_without_a_hash_tag_read_nothing_for_the_edits_of_others_and_fit_a_small_quota() {
+    const USERS: usize = 20;
+    // The positions of a collection that is reading count for 256 KB.
+    let node = with_feed("1h", &["--max-document-bytes", "100000", "--sync-user-buffer-bytes", "1000000"]);
+    let (data, mut redis) = (tempfile::tempdir().unwrap(), node.client());
+    let client = Client::open(data.path(), Options::new([url(&node)])).unwrap();
+    let follow = |user| {
+        let notes = client.collection(&format!("n:{user}:")).unwrap();
+        notes.wait_synced(TIMEOUT).unwrap();
+        notes
+    };
+    let all: Vec<Collection> = (0..USERS).map(follow).collect();
+    let before = metric(&node, "feed_reads_total");
+    for n in 0..10 {
+        redis.run(&format!("JSON.SET n:7:{n} $ {n}"));
+        until(|| all[7].keys().len() == n + 1);
+    }
+    let reads = metric(&node, "feed_reads_total") - before;
+    assert!((10..=10 * USERS as u64 / 3).contains(&reads), "{reads} reads");
+    assert!(all.iter().enumerate().all(|(user, notes)| notes.keys().is_empty() == (user != 7)));
+
+    redis.run_all("FLUSHALL; JSON.SET n:3:after $ 1");
+    until(|| all[7].keys().is_empty() && all[3].keys() == ["n:3:after"]);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn collections_without_a_hash_tag_miss_nothing_while_they_come_and_go_and_a_node_is_down() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, b, mut c] = three_nodes_with(data.path(), &HTTP);
+    let mut redis = b.client();
+    redis.run("DOT.BUCKET SET n: FEED 1h");
+    // One prefix includes the other.
+    let devices = [("wide", "n:a"), ("narrow", "n:a:")];
+    let devices = devices.map(|(name, prefix)| open(&data.path().join(name), Options::new([url(&a)]), prefix));
+    let mut expected = std::collections::BTreeSet::new();
+    for round in 0..8 {
+        let is_away = round % 2 == 1;
+        devices[1].0.set_online(!is_away);
+        if round == 4 {
+            c.kill();
+        }
+        for n in 0..10 {
+            redis.until(&format!("JSON.SET n:other:{round}:{n} $ 0"), |reply| reply == "OK");
+            redis.until(&format!("JSON.SET n:a:{round}:{n} $ {n}"), |reply| reply == "OK");
+            expected.insert(format!("n:a:{round}:{n}"));
+        }
+        redis.until(&format!("DEL {}", expected.pop_first().unwrap()), |reply| reply.parse::<u8>().is_ok());
+        devices[1].0.set_online(true);
+        until(|| devices.iter().all(|(_, notes)| notes.keys().iter().eq(&expected)));
+    }
 }

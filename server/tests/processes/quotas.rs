@@ -52,7 +52,7 @@ fn assert_others_are_served(data: &Path, node: &Process) {
     assert_eq!(node.client().run("SET backend 1"), "OK");
 }
 
-fn metric(node: &Process, name: &str) -> u64 {
+pub(crate) fn metric(node: &Process, name: &str) -> u64 {
     let response = Http::of(node).get("/metrics");
     response
         .text()

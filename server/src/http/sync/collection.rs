@@ -94,7 +94,9 @@ async fn follow(
 ) -> Result<std::convert::Infallible, Reply> {
     let keys = (Namespace::default(), prefix.as_bytes());
     let mut reader = FeedReader::open(keys, from.as_bytes(), true, &device.node).await?;
-    let _memory = device.buffer(Pool::Subscriptions, POSITION_BYTES * reader.partitions().len());
+    reader.use_router().await;
+    let position_bytes = POSITION_BYTES * reader.partitions().len();
+    let mut memory = device.buffer(Pool::Subscriptions, position_bytes);
     let (mut is_reset, mut has_caught_up) = (from == "-", false);
     // The last cursor that was sent, and when.
     let mut sent = (String::new(), Instant::now());
@@ -103,13 +105,13 @@ async fn follow(
         let grant_of_device = &device.grant;
         let changes = reader.read(PAGE_KEYS, |key| grant_of_device.may_read(key)).await?;
         drop(permits);
-        let is_overdue = sent.1.elapsed() >= reader.cursor_time();
-        if !changes.is_empty() || !has_caught_up || (is_overdue && reader.cursor() != sent.0) {
+        let (cursor, is_overdue) = (reader.cursor(), sent.1.elapsed() >= reader.cursor_time());
+        if !changes.is_empty() || !has_caught_up || (is_overdue && cursor != sent.0) {
             let keys = |are_documents: bool| -> Vec<&str> {
                 let matching = changes.iter().filter(|(_, kind)| (*kind == Some(CellKind::Document)) == are_documents);
                 matching.filter_map(|(key, _)| str::from_utf8(key).ok()).collect()
             };
-            (has_caught_up, sent) = (reader.has_caught_up(), (reader.cursor(), Instant::now()));
+            (has_caught_up, sent) = (reader.has_caught_up(), (cursor.clone(), Instant::now()));
             let page = json!({
                 "cursor": format!("{grant}{}", sent.0),
                 "changed": keys(true),
@@ -119,9 +121,17 @@ async fn follow(
             });
             send(device, handle, &page).await;
         }
-        match reader.cursor() == sent.0 {
-            true => reader.changed().await,
-            false => _ = timeout_at(sent.1 + reader.cursor_time(), reader.changed()).await,
+        drop(changes);
+        if reader.can_sleep() {
+            drop(memory);
+            let cursors = device.buffer(Pool::Subscriptions, cursor.len() + sent.0.len());
+            reader.sleep(&cursor).await;
+            drop(cursors);
+            memory = device.buffer(Pool::Subscriptions, position_bytes);
+        } else if cursor == sent.0 {
+            reader.changed().await;
+        } else {
+            let _ = timeout_at(sent.1 + reader.cursor_time(), reader.changed()).await;
         }
     }
 }
