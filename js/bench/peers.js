@@ -1,38 +1,17 @@
-// The package beside Yjs and Loro, in one process: npm run bench
+// The package beside Yjs and Loro: npm run bench -- [RUNS] [WORDS OF A WORKLOAD]
 //
-// Each library makes one update for each edit and keeps it in memory. Rounds alternate, and each figure is a median.
+// Each figure is the median of RUNS new processes, after a warm-up with a hundredth of the work. Dotted waits until each edit is
+// stored, in memory. Loading includes reading the whole value. Memory is the growth of the heap and of WebAssembly's memory.
 
-import { Client, inMemory } from "dotted-client";
-import { LoroDoc } from "loro-crdt";
-import * as Y from "yjs";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 
-const EDITS = 20_000;
-const ROUNDS = 7;
+import { LIBRARIES } from "./libraries.js";
+import { WORKLOADS } from "./workloads.js";
 
-let seed = 1;
-const random = (below) => (seed = (seed * 48_271) % 2_147_483_647) % below;
-
-/** Keystrokes as [index, removed, inserted]: a tenth are backspaces, and the caret jumps after every 30 or so. */
-function typing(count) {
-  let [length, caret] = [0, 0];
-  return Array.from({ length: count }, () => {
-    if (random(30) === 0) caret = random(length + 1);
-    if (caret > 0 && random(10) === 0) return (length -= 1), [--caret, 1, ""];
-    return (length += 1), [caret++, 0, "etaoin shrdlu"[random(13)]];
-  });
-}
-
-const keystrokes = typing(EDITS);
-const members = Array.from({ length: EDITS }, () => `key${random(1_000)}`);
-const words = Array.from({ length: 2_000 }, () => Array.from({ length: 2 + random(8) }, () => String.fromCharCode(97 + random(26))).join(""));
-const megabyte = Array.from({ length: 200_000 }, () => words[random(1 + random(words.length))]).join(" ").slice(0, 1_000_000);
-
-async function withDocument(storage, work) {
-  const client = await Client.open({ nodes: ["ws://127.0.0.1:1"], storage, online: false });
-  const ms = await work(() => client.document("bench"));
-  await client.close();
-  return ms;
-}
+const FIGURES = ["edit ms", "load ms", "memory MB", "stored KB"];
 
 async function timed(work) {
   const start = performance.now();
@@ -40,49 +19,59 @@ async function timed(work) {
   return performance.now() - start;
 }
 
-/** Makes the edits, and waits until all are stored, or until each is. */
-const ours = (edit, waits) => () =>
-  withDocument(inMemory(), async (open) => {
-    const document = await open();
-    return timed(async () => {
-      for (let at = 0; at < EDITS; at += 1) {
-        const stored = document.edit((draft) => edit(draft, at));
-        if (waits || at === EDITS - 1) await stored;
-      }
-    });
-  });
-
-const yjs = (edit) => () => {
-  const [document, updates] = [new Y.Doc(), []];
-  document.on("update", (update) => updates.push(update));
-  const [text, map] = [document.getText("text"), document.getMap("map")];
-  return timed(() => {
-    for (let at = 0; at < EDITS; at += 1) edit({ text, map }, at);
-  });
-};
-
-async function race(name, peerName, own, peer, scale) {
-  const rounds = [];
-  for (let round = 0; round < ROUNDS; round += 1) rounds.push([await own(), await peer()]);
-  const [one, other] = [0, 1].map((side) => rounds.map((times) => times[side] * scale).sort((x, y) => x - y)[ROUNDS >> 1]);
-  console.log([name, one.toFixed(2), `${other.toFixed(2)} (${peerName})`, (other / one).toFixed(2)].join("\t"));
+function usedMb() {
+  globalThis.gc();
+  globalThis.gc();
+  const { heapUsed, external } = process.memoryUsage();
+  return (heapUsed + external) / 1e6;
 }
 
-const type = (draft, at) => draft.splice(["text"], ...keystrokes[at]);
-const typeInYjs = ({ text }, at) => (keystrokes[at][1] ? text.delete(keystrokes[at][0], 1) : text.insert(keystrokes[at][0], keystrokes[at][2]));
-const set = (draft, at) => draft.set([members[at]], at);
-const setInYjs = ({ map }, at) => map.set(members[at], at);
-
-console.log("benchmark\tours\tpeer\tpeer/ours");
-for (const [suffix, waits] of [["", false], ["/awaited", true]]) {
-  await race(`text-edit-us${suffix}`, "yjs", ours(type, waits), yjs(typeInYjs), 1_000 / EDITS);
-  await race(`map-edit-us${suffix}`, "yjs", ours(set, waits), yjs(setInYjs), 1_000 / EDITS);
+async function play(document, edits) {
+  for (const steps of edits) await document.edit(steps);
 }
 
-const [storage, loro] = [inMemory(), new LoroDoc()];
-await withDocument(storage, async (open) => (await open()).edit((draft) => draft.setText(["text"], megabyte)));
-loro.getText("text").insert(0, megabyte);
-const snapshot = loro.export({ mode: "snapshot" });
-const check = (text) => console.assert(text.length === megabyte.length, "the text is not whole");
-const load = () => withDocument(storage, (open) => timed(async () => check((await open()).get(["text"]))));
-await race("load-1mb-ms", "loro", load, () => timed(() => check(LoroDoc.fromSnapshot(snapshot).getText("text").toString())), 1);
+/** Runs in a process of its own. */
+async function measure(phase, library, workload, file) {
+  const open = await LIBRARIES[library]();
+  const small = await open();
+  await play(small, WORKLOADS[workload](0.01));
+  (await open(await small.save())).read();
+  if (phase === "edit") {
+    const [document, edits] = [await open(), WORKLOADS[workload](1)];
+    const ms = await timed(() => play(document, edits));
+    const saved = await document.save();
+    writeFileSync(file, saved);
+    return { "edit ms": ms, "stored KB": saved.length / 1e3 };
+  }
+  const saved = readFileSync(file);
+  const before = usedMb();
+  const ms = await timed(async () => (globalThis.loaded = await open(saved)).read());
+  return { "load ms": ms, "memory MB": Math.max(0, usedMb() - before) };
+}
+
+function compare(runs, words) {
+  const directory = mkdtempSync(join(tmpdir(), "dotted-bench-"));
+  const inChild = (...given) => JSON.parse(execFileSync(process.execPath, ["--expose-gc", process.argv[1], ...given, join(directory, "saved")]));
+  const libraries = Object.keys(LIBRARIES);
+  const ratios = { "edit ms": [], "load ms": [] };
+  console.log([libraries.join(" / "), ...FIGURES].join("\t"));
+  for (const workload of Object.keys(WORKLOADS).filter((name) => name.includes(words))) {
+    const once = (library) => ({ ...inChild("edit", library, workload), ...inChild("load", library, workload) });
+    const results = Array.from({ length: runs }, () => libraries.map(once));
+    const medians = (figure) => libraries.map((_, at) => results.map((run) => run[at][figure]).sort((x, y) => x - y)[runs >> 1]);
+    console.log([workload, ...FIGURES.map((figure) => medians(figure).map((it) => it.toFixed(it < 20 ? 1 : 0)).join(" / "))].join("\t"));
+    Object.entries(ratios).forEach(([figure, all]) => all.push(medians(figure)[0] / medians(figure)[1]));
+  }
+  for (const [figure, all] of Object.entries(ratios)) {
+    const mean = all.reduce((product, ratio) => product * ratio) ** (1 / all.length);
+    console.log(`${figure}, geometric mean of dotted / yjs\t${mean.toFixed(2)}`);
+  }
+  rmSync(directory, { recursive: true });
+}
+
+const given = process.argv.slice(2);
+if (["edit", "load"].includes(given[0])) {
+  console.log(JSON.stringify(await measure(...given)));
+  process.exit();
+}
+compare(Number(given[0] ?? 3), given.slice(1).join(" "));

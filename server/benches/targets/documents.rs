@@ -1,4 +1,4 @@
-//! Documents and devices: the cost of an edit by the size of its document, bytes on the wire, and idle devices.
+//! Documents and devices: the cost of an edit by the size and number of documents, bytes on the wire, and idle devices.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::servers::{connect, dotted, resident_mb};
+use crate::servers::{connect, cpu_seconds, dotted, resident_mb};
 use crate::{Filter, verdict};
 
 const EDITS: u32 = 50_000;
@@ -18,6 +18,8 @@ const EDIT_RATIO: f64 = 3.0;
 const KEYSTROKE_BYTES: usize = 100;
 const IDLE_DEVICES: usize = 5_000;
 const IDLE_KB: f64 = 50.0;
+const LARGE_DOCUMENTS: usize = 20;
+const IDLE_COLLECTIONS: usize = 300;
 
 /// A device on a WebSocket, and the bytes of its frames in both directions.
 struct Connected {
@@ -26,16 +28,18 @@ struct Connected {
     bytes: [usize; 2],
 }
 
+fn socket_to(address: &str) -> WebSocket<TcpStream> {
+    let request = ClientRequestBuilder::new(format!("ws://{address}/sync").parse().expect("a URL"))
+        .with_sub_protocol(SUBPROTOCOL);
+    let (stream, config) =
+        (TcpStream::connect(address).expect("the node listens"), WebSocketConfig::default().read_buffer_size(4_096));
+    stream.set_nodelay(true).expect("a socket");
+    tungstenite::client::client_with_config(request, stream, Some(config)).expect("a handshake").0
+}
+
 impl Connected {
     fn new(address: &str, key: &str) -> Self {
-        let request = ClientRequestBuilder::new(format!("ws://{address}/sync").parse().expect("a URL"))
-            .with_sub_protocol(SUBPROTOCOL);
-        let (stream, config) = (
-            TcpStream::connect(address).expect("the node listens"),
-            WebSocketConfig::default().read_buffer_size(4_096),
-        );
-        stream.set_nodelay(true).expect("a socket");
-        let (socket, _) = tungstenite::client::client_with_config(request, stream, Some(config)).expect("a handshake");
+        let socket = socket_to(address);
         let secret = || Ok(fastrand::u128(..).to_le_bytes());
         let mut device = Device::open(Memory::default(), server::node::wall_ms, secret).expect("empty storage");
         device.connect(key.as_bytes());
@@ -74,9 +78,78 @@ fn records(bytes: usize) -> String {
 }
 
 pub(crate) fn run(chosen: &Filter, directory: &Path) {
-    if !chosen.has("documents") {
-        return;
+    if chosen.has("documents-devices") {
+        devices(&directory.join("devices"));
     }
+    if chosen.has("documents-large") {
+        large_documents(&directory.join("large"));
+    }
+    if chosen.has("documents-collections") {
+        idle_collections(&directory.join("collections"));
+    }
+}
+
+/// Returns the node's CPU time for each of so many calls, in microseconds.
+fn cpu_us_each(process: u32, count: usize, call: impl FnMut(usize)) -> f64 {
+    let before = cpu_seconds(process);
+    (0..count).for_each(call);
+    (cpu_seconds(process) - before) * 1e6 / count as f64
+}
+
+/// Edits one array of 1 MB of records, and then twenty in turn.
+fn large_documents(directory: &Path) {
+    let (node, port, _) = dotted(directory, &["--durability", "interval"]);
+    let (process, mut redis) = (node.0.id(), connect(port));
+    let task = |id: usize| json!({"id": id, "title": format!("{:032x}", fastrand::u128(..)), "due": id, "done": false, "tags": ["a"]});
+    let before = resident_mb(process);
+    let [one, all] = [1, LARGE_DOCUMENTS].map(|count| {
+        for n in 0..count {
+            let tasks = (0..10_000).map(task).collect::<Value>().to_string();
+            redis.call(&["JSON.SET".to_owned(), format!("tasks:{count}:{n}"), "$".to_owned(), tasks]);
+            redis.run(&format!("JSON.SET tasks:{count}:{n} $[0].done true"));
+        }
+        cpu_us_each(process, 10_000, |n| {
+            redis.run(&format!("JSON.SET tasks:{count}:{} $[{}].due {n}", n % count, fastrand::usize(..500)));
+        })
+    });
+    let each_mb = (resident_mb(process) - before) / (1 + LARGE_DOCUMENTS) as f64;
+    println!("documents-large-memory\t{each_mb:.1} MB resident for each");
+    println!("documents-large-edit-among-{LARGE_DOCUMENTS}-to-alone\t{all:.0} us\t{one:.0} us\t{:.2}", all / one);
+}
+
+/// Edits one user's document beside the idle collections of others. No key has a hash tag, and every partition has some.
+fn idle_collections(directory: &Path) {
+    let (node, port, _) = dotted(directory, &["--durability", "interval", "--http", "127.0.0.1:0"]);
+    let (process, mut redis) = (node.0.id(), connect(port));
+    let address = redis.info("http_address");
+    redis.run("DOT.BUCKET SET user: FEED 7d");
+    (0..5_000).for_each(|n| _ = redis.run(&format!("JSON.SET user:{}:{n} $ 1", n % IDLE_COLLECTIONS)));
+    let follow = |user: usize| {
+        let mut socket = socket_to(&address);
+        let request = json!({"prefix": format!("user:{user}:")}).to_string();
+        socket.send(Message::binary([&[1, 0, 11], request.as_bytes()].concat())).expect("the node reads");
+        socket.read().expect("the node answers");
+        socket
+    };
+    // The pause lets the node finish all that an edit causes.
+    let mut edit = |n: usize| {
+        redis.run(&format!("JSON.SET user:writer:{n} $ 1"));
+        std::thread::sleep(Duration::from_millis(10));
+    };
+    let alone = cpu_us_each(process, 500, &mut edit);
+    let (first, before) = (follow(0), resident_mb(process));
+    let beside_one = cpu_us_each(process, 500, &mut edit);
+    let others: Vec<_> = (1..IDLE_COLLECTIONS).map(follow).collect();
+    let each_kb = (resident_mb(process) - before) * 1_000.0 / others.len() as f64;
+    let beside_all = cpu_us_each(process, 500, &mut edit);
+    println!("documents-collections-memory\t{each_kb:.0} KB for each");
+    println!(
+        "documents-collections-edit-beside-0-1-{IDLE_COLLECTIONS}\t{alone:.0} us\t{beside_one:.0} us\t{beside_all:.0} us"
+    );
+    drop((first, others));
+}
+
+fn devices(directory: &Path) {
     let (node, port, _) = dotted(directory, &["--durability", "interval", "--http", "127.0.0.1:0"]);
     let mut redis = connect(port);
     let address = &redis.info("http_address");
