@@ -4,7 +4,7 @@ import { Document, type Initial, type Saved, type View } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, init, initTyped, typedEngine } from "./engine.js";
 import { every, isHidden } from "./page.js";
-import type { Log, Storage, StorageEvent } from "./storage.js";
+import { type Log, type Storage, type StorageEvent, withoutEmptyWrite } from "./storage.js";
 import { Unsent } from "./unsent.js";
 import { Uploads } from "./uploads.js";
 
@@ -218,8 +218,14 @@ export class Client extends Emitter<ClientEvents> {
     return this.#isErased ? Promise.reject(new Error("the storage was erased")) : this.#storage.open(key, onWrite);
   }
 
-  async #load(key: string, connect: (unsent: () => number) => Connection | undefined, onClose: (closed: Promise<void>) => void): Promise<Document> {
-    const document = await Document.open(key, { open: (...given) => this.#openLog(...given), value: this.#storage.value }, connect, onClose);
+  async #load(
+    key: string,
+    connect: (unsent: () => number) => Connection | undefined,
+    onClose: (closed: Promise<void>) => void,
+    adapt = (log: Log): Log => log,
+  ): Promise<Document> {
+    const open: Storage["open"] = (...given) => this.#openLog(...given).then(adapt);
+    const document = await Document.open(key, { open, value: this.#storage.value }, connect, onClose);
     // Otherwise every start would open it again.
     if (this.#storage.unsent && this.#unsent.isStored(key) && document.unsent === 0) await document.summarize().catch(() => {});
     this.#loaded.set(key, document);
@@ -245,7 +251,7 @@ export class Client extends Emitter<ClientEvents> {
   #borrow(key: string, connects: ((unsent: number) => boolean) | undefined, work: (document: Document) => Promise<void>): Promise<void> {
     return this.#inTurn(key, async () => {
       if (this.#loaded.has(key) || (connects && this.#documents.has(key))) return;
-      const document = await this.#load(key, (unsent) => (connects?.(unsent()) ? this.#connection : undefined), () => {});
+      const document = await this.#load(key, (unsent) => (connects?.(unsent()) ? this.#connection : undefined), () => {}, withoutEmptyWrite);
       await work(document).finally(() => document.close().finally(() => this.#unload(key)));
     });
   }

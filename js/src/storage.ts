@@ -80,6 +80,30 @@ export function inTurn(): Log["exclusive"] {
   };
 }
 
+/**
+ * Returns a log for a copy that gets no edits. If the log is empty, the write that opens the copy has no contents, and goes out
+ * with the next. That halves the writes of a download.
+ */
+export function withoutEmptyWrite(log: Log): Log {
+  let isEmpty = false;
+  let held: Uint8Array | undefined;
+  return {
+    exclusive: (work) => log.exclusive(work),
+    close: () => log.close(),
+    async read(isWhole) {
+      const unread = await log.read(isWhole);
+      if (unread.isWhole || unread.bytes.length > 0) held = undefined;
+      isEmpty = isWhole && unread.bytes.length === 0 && !unread.rescued?.length;
+      return unread;
+    },
+    async write(bytes, replaces, summary) {
+      const [before, opens] = [replaces ? undefined : held, isEmpty];
+      [held, isEmpty] = [opens ? bytes : undefined, false];
+      if (!opens) await log.write(before ? concat([before, bytes]) : bytes, replaces || before !== undefined, summary);
+    },
+  };
+}
+
 /** Storage that is lost when the program ends, for tests. One client may use it at a time. */
 export function inMemory(): Storage {
   const logs = new Map<string, Uint8Array[]>();

@@ -8,7 +8,7 @@
 import { concat } from "../engine.js";
 import { isLeaving } from "../page.js";
 import { type Log, Overtaken, type Summary, type Unread, inTurn } from "../storage.js";
-import type { Database, StoredSummary } from "./database.js";
+import type { Database, StoredSummary, Stores } from "./database.js";
 import type { StoredRescue } from "./mailbox.js";
 
 /** One write. */
@@ -26,6 +26,18 @@ function isSame(one: Chunk | undefined, other: Chunk): boolean {
 
 function bytesOf(chunks: Chunk[]): Uint8Array {
   return concat(chunks.map((chunk) => chunk.bytes));
+}
+
+/** Rescues are rare, so a transaction that reads more logs than this asks once for all. */
+const SEPARATE_READS = 8;
+const rescueReads = new WeakMap<Stores, { count: number; all?: IDBRequest }>();
+
+/** Returns a request whose result includes the rescues in a range. */
+function readRescues(stores: Stores, range: () => IDBKeyRange): IDBRequest {
+  const reads = rescueReads.get(stores) ?? { count: 0 };
+  rescueReads.set(stores, reads);
+  reads.count += 1;
+  return reads.count > SEPARATE_READS ? (reads.all ??= stores.rescues.getAll()) : stores.rescues.getAll(range());
 }
 
 /** It keeps the chunks that it has seen, and stores them again if the browser deletes them. */
@@ -113,9 +125,9 @@ export class ChunkLog implements Log {
 
   #readFrom(number: number): Promise<{ chunks: Chunk[]; rescued: StoredRescue[] }> {
     return this.database.read((stores, connection) => {
-      const [chunks, rescues] = [stores.chunks.getAll(this.#range(number)), stores.rescues.getAll(this.#range(0))];
+      const [chunks, rescues] = [stores.chunks.getAll(this.#range(number)), readRescues(stores, () => this.#range(0))];
       return () => {
-        const all = [...(rescues.result as StoredRescue[]), ...this.database.mailbox.get(this.key)];
+        const all = [...(rescues.result as StoredRescue[]).filter(({ key }) => key === this.key), ...this.database.mailbox.get(this.key)];
         const rescued = [...new Map(all.map((it) => [it.number, it])).values()];
         [this.#connection, this.#readRescues] = [connection, rescued.map((it) => it.number)];
         return { chunks: chunks.result as Chunk[], rescued };
