@@ -196,7 +196,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a read merges the state of a stand-in",
         file: "replica/src/core/coordinate/read.rs",
-        guard: "(claimed_role == Part::StandIn && sees_owner)",
+        guard: "(claimed_role == Part::StandIn && has_owner)",
         replacement: "false",
         args: NODES,
     },
