@@ -17,6 +17,7 @@ mod follow;
 #[cfg(all(feature = "hub", any(unix, windows)))]
 mod memory;
 mod moves;
+mod net_moves;
 mod notes;
 mod observe;
 mod places;

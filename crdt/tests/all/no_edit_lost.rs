@@ -5,6 +5,7 @@ mod defaults;
 mod model;
 mod moves;
 mod sets;
+mod steps;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,10 +35,14 @@ impl Environment {
         move || time_ms.fetch_add(1, Ordering::Relaxed) + skew_ms
     }
 
-    fn peer(&mut self, storage: &Memory, version: usize) -> Durable<Json, Memory> {
+    fn empty_peer(&mut self, storage: &Memory) -> Durable<Json, Memory> {
         let mut random = self.random.fork();
         let options = Options::new(self.clock(), move || Ok(ActorId(random.u64(..))));
-        let mut peer = Durable::<Json, _>::open_with(storage.clone(), options).unwrap();
+        Durable::open_with(storage.clone(), options).unwrap()
+    }
+
+    fn peer(&mut self, storage: &Memory, version: usize) -> Durable<Json, Memory> {
+        let mut peer = self.empty_peer(storage);
         peer.initialize(defaults(version)).unwrap();
         peer
     }
@@ -204,7 +209,7 @@ fn rare_runs_that_once_lost_an_edit_hold() {
     for seed in [245, 614, 1573, 1600, 1971, 2615, 4300] {
         Model::new(seed, Edits::All).run(&mut Peers::new(seed));
     }
-    for seed in [36, 454, 599, 1659, 2200, 2214, 2615, 2905, 2995, 3320, 4278] {
+    for seed in [36, 454, 599, 1152, 1197, 1659, 2200, 2214, 2615, 2905, 2995, 3320, 4278] {
         Model::new(seed, Edits::All).run(&mut Devices::new(seed));
     }
 }

@@ -161,6 +161,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             match (problem.kind, link.rebase) {
                 (ProblemKind::ActorReused, Rebasing::No) => link.begin_rebase(),
                 (ProblemKind::ActorReused | ProblemKind::Missing, Rebasing::Waiting) => {}
+                (ProblemKind::Missing, _) if self.has_unsent_without_anchors() => link.begin_rebase(),
                 _ => drop(link.problem.get_or_insert(problem)),
             }
         }
@@ -289,12 +290,26 @@ impl<T: Storage, C: Content> Device<T, C> {
         Ok(self.durable.merge_update(Update::Patch(version, patch))?)
     }
 
+    /// Returns the unconfirmed changes that the history still has.
+    fn unsent_changes(&self) -> Vec<&Change> {
+        let recent = &self.durable.unflushed_history().recent;
+        let own = recent.iter().filter(|change| self.note.secrets.contains_key(&change.actor));
+        own.clone().skip(own.count().saturating_sub(self.unsent() as usize)).collect()
+    }
+
+    /// Returns whether an unsent change has anchors that no node will accept. An insert that follows a move can find its two
+    /// neighbours in the other order there.
+    fn has_unsent_without_anchors(&self) -> bool {
+        let state = self.durable.state();
+        let mut deltas = self.unsent_changes().into_iter().flat_map(|it| Delta::<C>::from_own_bytes(&it.delta));
+        deltas.any(|delta| !state.has_anchors_of(delta.touched(), &CausalContext::new()))
+    }
+
     fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
         let failed = |why| Problem::from(SyncError::from(why));
         let actor = self.durable.new_actor().map_err(failed)?;
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
-        let own = history.recent.iter().filter(|change| self.note.secrets.contains_key(&change.actor));
-        let unsent = own.clone().skip(own.count().saturating_sub(self.unsent() as usize)).collect();
+        let unsent = self.unsent_changes();
         let (rebased, findings) = match self.has_unwanted_initial(&version, link) {
             true => ((theirs, version.clone()), Findings::default()),
             false => Ours { state, history, unsent, replaced: &[] }.onto(theirs, version.clone(), actor),

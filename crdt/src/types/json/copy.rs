@@ -1,10 +1,10 @@
 //! Copies a value to another place with all its structure: tombstones, anchors, siblings and running totals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use causal::{Actor, CausalContext, Dot};
 
-use crate::kernel::renaming::{Pairs, Renaming, after, push_pair};
+use crate::kernel::renaming::{Pairs, Renaming, push_pair};
 use crate::kernel::runs::{overlap, run_of};
 use crate::kernel::twins::held;
 use crate::types::json::Json;
@@ -25,6 +25,8 @@ pub(super) struct Layout<A> {
     pub(super) ids: CausalContext<A>,
     /// The length and the anchors of each span, by its first dot.
     spans: BTreeMap<Dot<A>, (u64, Anchors<A>)>,
+    /// For the first dot of a span: that of the span before it with the same anchors. Only their names order the two.
+    predecessors: BTreeMap<Dot<A>, Dot<A>>,
     /// The last counter of each creation, by its first dot.
     creations: BTreeMap<Dot<A>, u64>,
     /// The number of boxes inside each other.
@@ -34,7 +36,15 @@ pub(super) struct Layout<A> {
 impl<A: Actor> Layout<A> {
     pub(super) fn of(value: &Json<A>) -> Self {
         let [staying, counted, ids] = [(); 3].map(|()| CausalContext::new());
-        let mut layout = Self { staying, counted, ids, spans: BTreeMap::new(), creations: BTreeMap::new(), depth: 0 };
+        let mut layout = Self {
+            staying,
+            counted,
+            ids,
+            spans: BTreeMap::new(),
+            predecessors: BTreeMap::new(),
+            creations: BTreeMap::new(),
+            depth: 0,
+        };
         layout.add(value, 1);
         layout
     }
@@ -53,14 +63,26 @@ impl<A: Actor> Layout<A> {
         for creation in [Atom::Array, Atom::Text].iter().flat_map(|kind| creations(&fields.atoms, kind)) {
             self.creations.insert(creation.first_atom, creation.last_atom.counter);
         }
-        let mut span = |first, len, anchors| _ = self.spans.insert(first, (len, anchors));
-        fields.text.store().into_iter().for_each(|text| text.characters().each_span(&mut span));
+        if let Some(text) = fields.text.store() {
+            text.characters().each_span(self.sequence());
+        }
         if let Some(list) = fields.array.store() {
-            list.each_span(&mut span);
+            list.each_span(self.sequence());
             self.ids.extend(list.stored_items().map(|(id, ..)| id.clone()));
             list.each_value(|element| self.add(element, depth + 1));
         }
         fields.object.store().into_iter().for_each(|map| map.each_value(|member| self.add(member, depth + 1)));
+    }
+
+    /// Returns the function that takes the spans of one sequence, in their order.
+    fn sequence(&mut self) -> impl FnMut(Dot<A>, u64, Anchors<A>) {
+        let mut last_in_gap = BTreeMap::new();
+        move |first, len, anchors| {
+            if let Some(before) = last_in_gap.insert(anchors.clone(), first.clone()) {
+                self.predecessors.insert(first.clone(), before);
+            }
+            self.spans.insert(first, (len, anchors));
+        }
     }
 
     /// Returns those of a value's dots that go with it.
@@ -88,41 +110,82 @@ impl<A: Actor> Layout<A> {
         dots
     }
 
+    /// Splits the dots of one actor into blocks. A creation stays whole, and so does the id of an element with its slot.
+    fn blocks(&self, dots: impl Iterator<Item = Dot<A>>) -> VecDeque<Block<A>> {
+        let mut blocks = VecDeque::<Block<A>>::new();
+        let mut joined_until = 0;
+        for dot in dots {
+            let span = self.spans.get(&dot);
+            let end = if self.ids.contains(&dot) { Some(dot.counter + 1) } else { self.creations.get(&dot).copied() };
+            if blocks.is_empty() || (dot.counter > joined_until && (span.is_some() || end.is_some())) {
+                blocks.push_back(Block { dots: CausalContext::new(), anchors: Vec::new(), predecessors: Vec::new() });
+            }
+            joined_until = joined_until.max(end.unwrap_or(0));
+            let block = blocks.back_mut().expect("the first dot has begun one");
+            if let Some((_, anchors)) = span {
+                block.anchors.extend(anchors.iter().flatten().cloned());
+                block.predecessors.extend(self.predecessors.get(&dot).cloned());
+            }
+            block.dots.insert(dot);
+        }
+        blocks
+    }
+
     /// Names the dots of a value with new ones of one actor. Each anchor gets its name before the elements that need it, as
-    /// in any edit, and a creation keeps exactly the dots that it owns.
+    /// in any edit. Concurrent inserts keep their order, and a creation keeps exactly the dots that it owns.
     fn number(
         &self,
         all: &CausalContext<A>,
         mut mint: impl FnMut() -> Result<Dot<A>, Error<A>>,
     ) -> Result<Pairs<A>, Error<A>> {
-        let (mut left, mut pairs, mut is_stuck) = (all.minus(&self.counted), Vec::new(), false);
-        while !left.is_empty() {
-            let before = left.len();
-            for actor in Vec::from_iter(left.iter().map(|(actor, _)| actor.clone())) {
-                let (mut done, mut creation_end) = (CausalContext::new(), 0);
-                let runs = left.of(&actor).into_iter().flat_map(|dots| dots.runs());
-                for dot in runs.flat_map(|run| run.first..=run.last).map(|counter| Dot::new(actor.clone(), counter)) {
-                    let end = self.creations.get(&dot).copied().unwrap_or(dot.counter);
-                    let spans = self.spans.range(&dot..=&after(&dot, end - dot.counter));
-                    let mut anchors = spans.flat_map(|(_, (_, anchors))| anchors.iter().flatten());
-                    let is_first = dot.counter > creation_end;
-                    if is_first
-                        && anchors.any(|it| it.actor != actor && left.contains(it))
-                        && !std::mem::take(&mut is_stuck)
-                    {
-                        break;
-                    }
-                    creation_end = creation_end.max(end);
-                    push_pair(&mut pairs, dot.clone(), 1, mint()?);
-                    done.insert(dot);
-                }
-                left = left.minus(&done);
+        let all = all.minus(&self.counted);
+        let mut queues = Vec::new();
+        for (actor, counters) in all.iter() {
+            queues.push(self.blocks(counters.iter().map(|counter| Dot::new(actor.clone(), counter))));
+        }
+        let mut named = CausalContext::new();
+        let mut pairs = Vec::new();
+        while !queues.is_empty() {
+            let (queue, index) = next_block(&queues, &|dot| all.contains(dot) && !named.contains(dot));
+            let block = queues[queue].remove(index).expect("no queue is empty");
+            if queues[queue].is_empty() {
+                queues.remove(queue);
             }
-            // Only a faulty writer makes anchors that need each other.
-            is_stuck = left.len() == before;
+            for dot in block.dots.dots() {
+                push_pair(&mut pairs, dot, 1, mint()?);
+            }
+            named.union(&block.dots);
         }
         Ok(pairs)
     }
+}
+
+/// Dots of one actor that get consecutive names.
+struct Block<A> {
+    dots: CausalContext<A>,
+    anchors: Vec<Dot<A>>,
+    predecessors: Vec<Dot<A>>,
+}
+
+/// Returns the queue and the index of the block to name next.
+fn next_block<A: Actor>(queues: &[VecDeque<Block<A>>], is_unnamed: &dyn Fn(&Dot<A>) -> bool) -> (usize, usize) {
+    let has = |block: &Block<A>, needs: &[Dot<A>]| needs.iter().all(|dot| !is_unnamed(dot) || block.dots.contains(dot));
+    let has_anchors = |block: &Block<A>| has(block, &block.anchors);
+    let is_ready = |block: &Block<A>| has_anchors(block) && has(block, &block.predecessors);
+    // Dots that stay in their order take few pairs.
+    if let Some(queue) = queues.iter().position(|queue| is_ready(&queue[0])) {
+        return (queue, 0);
+    }
+    // Three actors can each wait for the next. Creations that undos have restored can even precede each other.
+    for is_wanted in [&is_ready as &dyn Fn(&Block<A>) -> bool, &has_anchors] {
+        for (queue, blocks) in queues.iter().enumerate() {
+            if let Some(index) = blocks.iter().position(is_wanted) {
+                return (queue, index);
+            }
+        }
+    }
+    // Only a faulty writer makes anchors that need each other.
+    (0, 0)
 }
 
 /// A value under new dots.

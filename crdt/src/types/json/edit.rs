@@ -228,7 +228,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     /// Gives a remnant an atom, so that it stays if this edit empties it.
-    fn keep_remnant(&mut self, kind: Atom) {
+    pub(super) fn keep_remnant(&mut self, kind: Atom) {
         if self.atoms().live().next().is_none() {
             // A failure fails the whole edit.
             let _ = self.or_fail_all(|place| place.put(kind));

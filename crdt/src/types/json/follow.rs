@@ -14,7 +14,7 @@ use crate::kernel::runs::{collect, run_of};
 use crate::types::json::Json;
 use crate::types::json::copy::{Copy, Layout};
 use crate::types::json::notes::{Kind, Note};
-use crate::{DotStore as _, Edit, Error};
+use crate::{Counter, DotStore as _, Edit, Error};
 
 type Dots<A> = CausalContext<A>;
 
@@ -55,6 +55,9 @@ pub(super) struct Moves<'j, A: Actor> {
     all: Vec<Move<A>>,
     /// The destination of each, and its note.
     arrivals: BTreeMap<Dot<A>, (Address<A>, Note<A>)>,
+    /// The copies to which undos have given their former names back, and those names.
+    sent_back: Dots<A>,
+    returned: Dots<A>,
 }
 
 /// A move of a part of an edit.
@@ -98,7 +101,13 @@ impl<'j, A: Actor> Moves<'j, A> {
                 |it: &Move<A>| arrived_at.as_ref().is_none_or(|(at, id)| it.note.at >= *at && it.note.id != *id);
             latest.into_iter().for_each(|it| it.has_vacated = is_removed && is_last(it));
         });
-        Self { state, seen, derivation, all, arrivals }
+        let mut sent_back = Dots::new();
+        let mut returned = Dots::new();
+        for back in all.iter().filter(|it| !it.note.other.is_empty()) {
+            sent_back.union(&back.note.other);
+            returned.union(&Renaming::new(&back.note.pairs, None).dots(&back.note.other));
+        }
+        Self { state, seen, derivation, all, arrivals, sent_back, returned }
     }
 
     fn renaming(&self, it: &Move<A>) -> Renaming<A> {
@@ -241,7 +250,7 @@ impl<'j, A: Actor> Moves<'j, A> {
             let Some(Link::Item(id)) = address.last() else { return };
             if is_removed && it.carried.contains(id) {
                 let copy = self.renaming(it).dot(id);
-                if !self.all.iter().any(|back| back.note.other.contains(&copy)) {
+                if !self.sent_back.contains(&copy) && !self.returned.contains(id) {
                     dots.union(&place.dots());
                 }
             }
@@ -488,8 +497,13 @@ impl<'j, A: Actor> Moves<'j, A> {
         }
         let (mut live, mut whole) = (removed.minus(&done).intersection(&self.state.dots()), Vec::new());
         for (address, arrival) in self.arrivals.values() {
-            let Some(place) = self.state.place_at(address).filter(|it| !it.fields.atoms.is_empty()) else { continue };
-            if live.covers(&place.atom_dots()) {
+            let Some(place) = self.state.place_at(address) else { continue };
+            let mut value = place.atom_dots();
+            // A number that was only added to has no atom. Its element would stay, and read as `null`.
+            if value.is_empty() && matches!(address.last(), Some(Link::Item(_))) {
+                value.extend(place.increments().into_iter().flat_map(Counter::runs).map(|(tally, _)| tally));
+            }
+            if !value.is_empty() && live.covers(&value) {
                 let spared = live.intersection(&place.dots());
                 whole.push((address, Note { kind: Kind::Spared, dots: spared.clone(), ..arrival.clone() }));
                 live = live.minus(&spared);

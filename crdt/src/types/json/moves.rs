@@ -11,6 +11,7 @@ use causal::{Actor, Hlc};
 use serde_json::{Map, Value};
 
 use crate::kernel::repair::{Address, Link};
+use crate::types::json::atom::Atom;
 use crate::types::json::copy::Copy;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::{Json, align};
@@ -87,6 +88,12 @@ impl<A: Actor> Edit<'_, Json<A>> {
             _ if target.starts_with(source) => return Err(Error::TooDeep),
             _ => {}
         }
+        if let Some((link, container)) = source.split_last() {
+            self.at_address(container, &mut |container| {
+                container.keep_remnant(if matches!(link, Link::Item(_)) { Atom::Array } else { Atom::Object });
+                Ok(())
+            })?;
+        }
         let mut departure = Some(self.depart(source)?);
         let (parent, key) = match (target, index) {
             ([parent @ .., Link::Key(key)], None) => (parent, key.as_str()),
@@ -105,9 +112,14 @@ impl<A: Actor> Edit<'_, Json<A>> {
     fn depart(&mut self, address: &[Link<A>]) -> Result<Departure<A>, Error<A>> {
         let (mut departure, missing) = (None, Error::OutOfRange { index: 0, len: 0 });
         self.at_address(address, &mut |place| {
-            let value = place.current();
-            if !value.shows() && matches!(address.last(), Some(Link::Key(_))) {
-                return Err(missing.clone());
+            let mut value = place.current();
+            if !value.shows() {
+                if matches!(address.last(), Some(Link::Key(_))) {
+                    return Err(missing.clone());
+                }
+                // An empty element reads as `null`, but an empty member would be none.
+                place.put(Atom::Null)?;
+                value = place.current();
             }
             let Some(mut note) = place.new_note(Kind::Moved)? else {
                 departure = Some(Departure::Plain(value));

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use causal::{Actor, CausalContext, Hlc};
+use causal::{Actor, CausalContext, Dot, Hlc};
 
-use crate::kernel::renaming::{Renaming, old_side, push_pair};
+use crate::kernel::renaming::{Derivation, Renaming, old_side, push_pair};
 use crate::kernel::repair::{Address, Link};
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::json::Json;
 use crate::types::json::copy::Layout;
 use crate::types::json::follow::Moves;
+use crate::types::json::net_moves::{NetMove, net_moves};
 use crate::types::json::notes::{Kind, Note};
 use crate::{Counter, DotStore, Edit, Error};
 
@@ -24,68 +25,95 @@ impl<A: Actor> Edit<'_, Json<A>> {
         [added, removed]: [&Json<A>; 2],
         renames: &mut Renames<A>,
     ) -> Result<(), Error<A>> {
-        let (mut moves, mut arrivals) = (Vec::new(), BTreeMap::new());
-        added.each_open_place(&mut |address, place, _| {
-            moves.extend(place.notes(&[Kind::Moved]).into_iter().map(|(_, note)| (address.to_vec(), note)));
-            arrivals.extend(place.notes(&[Kind::Arrived]).into_iter().map(|(_, note)| (note.id, address.to_vec())));
-        });
-        let (Some(base), Some(derivation), false) = (self.base, self.session.derivation, moves.is_empty()) else {
-            return self.revert_where_moved([added, removed], renames);
+        let (Some(base), Some(derivation)) = (self.base, self.session.derivation) else {
+            return Json::revert_place(self, [added, removed], renames);
         };
-        // A part whose copy has been removed since stays removed.
-        let (live, mut restored, mut ways_back) = (base.dots(), removed.dots(), Vec::new());
-        // Counters and notes are not written again. They follow the move back, as the edits of others do.
-        let (mut following, mut runs, mut reverted) = (CausalContext::new(), Vec::new(), held(added));
-        removed.each_open_place(&mut |_, place, _| {
-            following.union(&place.fields.increments.dots());
-            runs.extend(place.fields.increments.store().into_iter().flat_map(Counter::runs));
-        });
-        for (source, note) in moves {
-            let (renaming, mut pairs) = (Renaming::new(&note.pairs, Some((derivation, note.key))), Vec::new());
-            let counted = note.dots.intersection(&following);
-            (restored, reverted) = (restored.minus(&counted), reverted.minus(&renaming.dots(&counted)));
-            // What the edit itself wrote before the move has no way back.
-            for dot in note.dots.minus(&counted).intersection(&removed.dots()).dots() {
-                match Some(renames.latest(&renaming.dot(&dot))).filter(|copy| live.contains(copy)) {
-                    Some(copy) => pairs.push((copy, dot)),
-                    None => restored = restored.minus(&[dot].into_iter().collect()),
-                }
-            }
-            match arrivals.get(&note.id).filter(|_| !pairs.is_empty()) {
-                Some(target) => ways_back.push((source, target, note, pairs)),
-                None => restored = restored.minus(&removed.element_dots(&source)),
-            }
+        let mut moves = net_moves([added, removed], renames, derivation);
+        if moves.is_empty() {
+            return self.revert_where_moved([added, removed], renames);
         }
-        let keeps_edits = std::mem::replace(&mut renames.is_undo, false);
+        let originals = Originals::of(removed);
+        let live = base.dots();
+        let mut unrestored = CausalContext::new();
+        let mut unreverted = CausalContext::new();
+        let mut refilled = Vec::new();
+        moves.retain(|net| {
+            let is_live = |copy: &Dot<A>| live.contains(&renames.latest(copy));
+            let copies = net.copies.iter().filter_map(|(original, copy)| Some((original, copy.as_ref()?)));
+            let (counted, plain): (Vec<_>, Vec<_>) = copies.partition(|(it, _)| originals.counted.contains(it));
+            // The edit has replaced the value, or that is only a counter. It is restored like any that was removed.
+            if plain.is_empty() {
+                refilled.push((net.source.clone(), net.at));
+                return false;
+            }
+            // Counters and notes are not written again. They follow the move back, as the edits of others do.
+            for (original, copy) in counted {
+                unrestored.insert(original.clone());
+                unreverted.insert(copy.clone());
+            }
+            // A value or a part whose copy has been removed since stays removed.
+            if !plain.iter().any(|(_, copy)| is_live(copy)) {
+                unrestored.extend(net.copies.keys().cloned());
+                unrestored.union(&removed.element_dots(&net.source));
+                return false;
+            }
+            unrestored.extend(plain.iter().filter(|(_, copy)| !is_live(copy)).map(|(it, _)| (*it).clone()));
+            true
+        });
+        let mut reverted = held(added).minus(&unreverted);
         reverted.union(&Layout::of(added).ids);
+        let restored = removed.dots().minus(&unrestored);
+        let keeps_edits = std::mem::replace(&mut renames.is_undo, false);
         Json::revert_place(self, [&added.part(&reverted), &removed.part(&restored)], renames)?;
         renames.is_undo = keeps_edits;
-        let names = renames.with_pending();
-        for (source, target, forth, copies) in ways_back {
-            let Some(mut back) = self.new_note(Kind::Moved)? else { continue };
-            (back.at, back.len) = (back.at.max(Hlc(forth.at.0.saturating_add(1))), 1);
-            let arrival = Note { kind: Kind::Arrived, ..back.clone() };
-            back.dots.extend(copies.iter().map(|(copy, _)| copy.clone()));
-            // A tombstone or the id of an element gets its old name back.
-            let renaming = Renaming::new(&forth.pairs, Some((derivation, forth.key)));
-            let listed = renaming.pairs(&old_side(&forth.pairs).minus(&following));
-            let inverse: Vec<_> = listed.into_iter().map(|(old, len, new)| (new, len, old)).collect();
-            let ids = Layout::of(removed).ids;
-            let there_and_back = Renaming::new(&[], Some((derivation, forth.key ^ back.key)));
-            for (tally, run) in runs.iter().filter(|(tally, _)| forth.dots.contains(tally)) {
-                debug_assert!(renaming.listed(tally).is_none(), "a tally has a derived name");
-                renames.add(run.clone(), 1, there_and_back.dot(run));
-            }
-            let copies = copies.into_iter().filter(|(_, old)| !ids.contains(old));
-            let copies = crate::btree::collect(copies.map(|(copy, old)| (copy, names.latest(&old))));
-            let rest = old_side(&inverse).minus(&copies.keys().cloned().collect());
-            back.other = rest.intersection(&renaming.dots(&forth.dots));
-            back.pairs = Renaming::new(&inverse, None).pairs(&rest);
-            copies.into_iter().for_each(|(copy, new)| push_pair(&mut back.pairs, copy, 1, new));
-            self.at_address(target, &mut |place| place.put_note(&back))?;
-            self.at_address(&source, &mut |place| place.put_note(&arrival))?;
+        // Without an arrival, later edits of such a place could still follow the move.
+        for (source, left_at) in refilled.iter().filter(|(source, _)| removed.place_at(source).is_some()) {
+            let Some(mut arrival) = self.new_note(Kind::Arrived)? else { continue };
+            arrival.at = arrival.at.max(Hlc(left_at.0.saturating_add(1)));
+            self.at_address(source, &mut |place| place.put_note(&arrival))?;
         }
-        Ok(())
+        let undo = Undone { originals, live, names: renames.with_pending(), derivation };
+        moves.iter().try_for_each(|forth| self.note_way_back(forth, &undo, renames))
+    }
+
+    /// Writes the notes of the move that reverts another.
+    fn note_way_back(
+        &mut self,
+        forth: &NetMove<A>,
+        undo: &Undone<A>,
+        renames: &mut Renames<A>,
+    ) -> Result<(), Error<A>> {
+        let Some(mut back) = self.new_note(Kind::Moved)? else { return Ok(()) };
+        back.at = back.at.max(Hlc(forth.at.0.saturating_add(1)));
+        back.len = 1;
+        let arrival = Note { kind: Kind::Arrived, ..back.clone() };
+        let renaming = forth.renaming(undo.derivation);
+        let there_and_back = Renaming::new(&[], Some((undo.derivation, forth.key ^ back.key)));
+        let mut new_names = BTreeMap::new();
+        let mut renamed = CausalContext::new();
+        for (original, copy) in &forth.copies {
+            let Some(copy) = copy.as_ref().map(|copy| renames.latest(copy)) else { continue };
+            if undo.originals.counted.contains(original) {
+                renamed.insert(renaming.dot(original));
+                if let Some(run) = undo.originals.runs.get(original) {
+                    renames.add(run.clone(), 1, there_and_back.dot(run));
+                }
+            } else if undo.live.contains(&copy) {
+                back.dots.insert(copy.clone());
+                let is_id = undo.originals.ids.contains(original) && copy == renaming.dot(original);
+                if !is_id {
+                    renamed.insert(copy.clone());
+                    new_names.insert(copy, undo.names.latest(original));
+                }
+            }
+        }
+        // A tombstone or the id of an element gets its old name back.
+        let inverse = forth.inverse_pairs();
+        back.other = old_side(&inverse).minus(&renamed);
+        back.pairs = Renaming::new(&inverse, None).pairs(&back.other);
+        new_names.into_iter().for_each(|(copy, new)| push_pair(&mut back.pairs, copy, 1, new));
+        self.at_address(&forth.target, &mut |place| place.put_note(&back))?;
+        self.at_address(&forth.source, &mut |place| place.put_note(&arrival))
     }
 
     /// Reverts an edit at the places where its values are now.
@@ -141,6 +169,37 @@ impl<A: Actor> Edit<'_, Json<A>> {
         }
         self.at_address(array, &mut |array| array.list().restore_item(id))
     }
+}
+
+/// The facts about the values that an edit has moved away.
+struct Originals<A> {
+    /// The ids of their elements.
+    ids: CausalContext<A>,
+    /// The dots of their counters and notes.
+    counted: CausalContext<A>,
+    /// The first dot of the run of each running total.
+    runs: BTreeMap<Dot<A>, Dot<A>>,
+}
+
+impl<A: Actor> Originals<A> {
+    fn of(removed: &Json<A>) -> Self {
+        let mut all = Self { ids: Layout::of(removed).ids, counted: CausalContext::new(), runs: BTreeMap::new() };
+        removed.each_open_place(&mut |_, place, _| {
+            all.counted.union(&place.fields.increments.dots());
+            all.runs.extend(place.fields.increments.store().into_iter().flat_map(Counter::runs));
+        });
+        all
+    }
+}
+
+/// An undo that has written the moved values at their sources again.
+struct Undone<A> {
+    originals: Originals<A>,
+    /// The dots that were live before it.
+    live: CausalContext<A>,
+    /// The names that it has given to the originals.
+    names: Renames<A>,
+    derivation: Derivation<A>,
 }
 
 /// A part of an edit, under the names that it has at the place to which it has moved.
