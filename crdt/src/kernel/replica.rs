@@ -443,6 +443,8 @@ pub(crate) fn draft<S: DotStore, R, E: From<Error<S::Actor>>>(
 ) -> (S, Result<R, E>) {
     let mut touched = S::default();
     let done = change(&mut Edit { base: Some(base), delta: &mut touched, session, depth: 0 });
+    #[cfg(feature = "json")]
+    session.searches.clear();
     let failure = if session.too_deep { Some(Error::TooDeep) } else { session.partial_error.take() };
     let done = failure.map_or(done, |why| Err(why.into()));
     if done.is_err() {

@@ -55,6 +55,19 @@ pub(crate) struct Session<A> {
     /// Whether a removal leaves no record of counters' totals, because they go on at another place.
     pub(crate) is_erasing: bool,
     pub(crate) derivation: Option<Derivation<A>>,
+    /// The lists that this edit has searched, by the address in memory of their previous contents.
+    #[cfg(feature = "json")]
+    pub(crate) searches: std::collections::BTreeMap<usize, Searches<A>>,
+}
+
+/// An index that keeps the searches of one edit in one list from taking quadratic time.
+#[cfg(feature = "json")]
+pub(crate) struct Searches<A> {
+    pub(crate) count: usize,
+    /// The items that have had each key during the edit.
+    pub(crate) by_key: std::collections::BTreeMap<String, Vec<Dot<A>>>,
+    /// The items whose keys may have changed since the last search.
+    pub(crate) touched: Vec<Dot<A>>,
 }
 
 impl<A: Actor> Session<A> {
@@ -65,6 +78,8 @@ impl<A: Actor> Session<A> {
         Self {
             is_erasing: false,
             derivation: Derivation::of_actor_type(),
+            #[cfg(feature = "json")]
+            searches: Default::default(),
             minter,
             context: CausalContext::new(),
             at: Hlc(0),

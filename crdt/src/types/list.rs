@@ -10,6 +10,8 @@ mod defaults;
 #[cfg(feature = "json")]
 pub(crate) mod documents;
 mod index;
+#[cfg(feature = "json")]
+mod search;
 
 use std::collections::BTreeSet;
 
@@ -292,6 +294,10 @@ impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
     }
 
     fn into_value(self, item: ItemId<A>) -> Edit<'e, S> {
+        #[cfg(feature = "json")]
+        if let Some(searches) = self.base.and_then(|base| self.session.searches.get_mut(&base.address())) {
+            searches.touched.push(item.0.clone());
+        }
         let items = self.into_field(|list| &list.items, |list| &mut list.items);
         items.into_at(item).into_field(|item| &item.value, |item| &mut item.value)
     }

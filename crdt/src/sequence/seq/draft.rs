@@ -140,6 +140,30 @@ impl Overlay {
         found
     }
 
+    /// Finds an element by its index before the edit. Those indexes ascend, so it is a binary search that skips new pieces.
+    #[cfg(feature = "json")]
+    pub(crate) fn index_now(&self, before: usize) -> Option<usize> {
+        let mut window = 0..self.pieces.weight();
+        while !window.is_empty() {
+            let middle = window.start.midpoint(window.end);
+            let (place, offset) = self.pieces.find(middle)?;
+            let mut start = middle - offset;
+            let end = std::mem::replace(&mut window.end, start);
+            for piece in self.pieces.iter_from(Some(place)) {
+                match piece {
+                    Piece::New { len, .. } if start < end => start += len,
+                    Piece::Before(range) if range.contains(&before) => return Some(start + before - range.start),
+                    Piece::Before(range) if range.end <= before => {
+                        window = start + range.len()..end;
+                        break;
+                    }
+                    _ => break,
+                }
+            }
+        }
+        None
+    }
+
     /// Returns the successor of an element, if this edit has changed it.
     pub(crate) fn successor(&self, of: Option<Id>) -> Option<Option<Id>> {
         self.successors.get(&of).copied()

@@ -52,6 +52,16 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         values
     }
 
+    /// Returns the index of the element that had this one before the edit, unless it is removed.
+    #[cfg(feature = "json")]
+    pub(crate) fn index_now(&mut self, before: usize) -> Option<usize> {
+        let (base, delta, _) = self.open();
+        match delta.draft.overlay(base.map_or(0, Seq::len)) {
+            Some(overlay) => overlay.index_now(before),
+            None => Some(before),
+        }
+    }
+
     /// Appends an element. O(log n).
     ///
     /// # Errors

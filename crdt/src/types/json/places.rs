@@ -99,7 +99,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
         }
     }
 
-    /// Returns the index of the element that a segment names, including this edit's changes. O(n) for an id.
+    /// Returns the index of the element that a segment names, including this edit's changes. The first searches of an edit
+    /// for an id are O(n), and build an index for the later ones.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if the array has no record with that id, or the segment is a name.
@@ -110,7 +111,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             _ => return Err(Error::OutOfRange { index: 0, len: 0 }),
         };
         let mut list = self.list();
-        let found = list.position(|base, delta| delta.and_then(Json::id).or_else(|| base?.id()) == wanted);
+        let found = wanted.and_then(|id| list.index_of_key(&id, Json::id));
         found.ok_or_else(|| Error::OutOfRange { index: list.len(), len: list.len() })
     }
 

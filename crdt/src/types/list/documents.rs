@@ -173,25 +173,6 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
         self.item_at(index).map(|id| id.0)
     }
 
-    /// Returns the index of the first element for whose previous value and changes `is_wanted` is true. O(n).
-    pub(crate) fn position(&mut self, is_wanted: impl Fn(Option<&S>, Option<&S>) -> bool) -> Option<usize> {
-        self.slots().values(..).iter().position(|slot| {
-            let [base, delta] =
-                [self.base, Some(&*self.delta)].map(|list| list?.item(&slot.item.0).map(|(value, _)| value));
-            is_wanted(base, delta)
-        })
-    }
-
-    /// Returns the index of an item. O(n) if the edit has changed the list.
-    pub(crate) fn index_of_item(&mut self, id: &Dot<A>) -> Result<usize, Error<A>> {
-        let before = self.base.and_then(|list| list.index_of_item(id));
-        let is_there =
-            |index: &usize| self.slots().values(*index..=*index).pop().is_some_and(|slot| slot.item.0 == *id);
-        let index =
-            before.filter(is_there).or_else(|| self.slots().values(..).iter().position(|slot| slot.item.0 == *id));
-        index.ok_or(Error::OutOfRange { index: 0, len: 0 })
-    }
-
     /// Removes an element, and leaves what its item holds.
     pub(crate) fn remove_but_keep_value(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
         let index = self.index_of_item(id)?;
