@@ -127,7 +127,17 @@ impl<'f, A: Actor> Cursor<'f, A> {
         Dot { actor: self.actor().clone(), counter: self.counter }
     }
 
+    // Most numbers have one byte, and a call costs more than reading it.
+    #[inline(always)]
     fn varint(&mut self) -> u64 {
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return u64::from(*byte);
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> u64 {
         let (mut number, mut shift) = (0, 0);
         while let [byte, rest @ ..] = self.rest {
             self.rest = rest;
