@@ -36,6 +36,7 @@ pub(super) struct Flat<A: Actor> {
     actors: SmallVec<[A; 1]>,
     bytes: Box<[u8]>,
     role: Role,
+    latest: Hlc,
     /// Whether it is live, and not only tombstones.
     is_live: bool,
     /// In an edit's delta: whether the edit needs everything under this place.
@@ -53,7 +54,7 @@ impl<A: Actor> Clone for Flat<A> {
 impl<A: Actor> Flat<A> {
     pub(super) fn copy_as(&self, role: Role, is_listed: bool) -> Self {
         let (actors, bytes) = (self.actors.clone(), self.bytes.clone());
-        Self { actors, bytes, role, is_live: self.is_live, is_listed, unpacked: OnceLock::new() }
+        Self { actors, bytes, role, latest: self.latest, is_live: self.is_live, is_listed, unpacked: OnceLock::new() }
     }
 
     fn cursor(&self) -> Cursor<'_, A> {
@@ -146,13 +147,7 @@ impl<A: Actor> Flat<A> {
     }
 
     pub(super) fn latest(&self) -> Hlc {
-        let (mut cursor, mut latest) = (self.cursor(), Hlc(0));
-        while let Some(token) = cursor.next() {
-            if matches!(token, Token::Scalar(_) | Token::String(_) | Token::Marker) {
-                latest = latest.max(cursor.at);
-            }
-        }
-        latest
+        self.latest
     }
 
     /// Returns whether both have the same dots at the same places, with the same values.

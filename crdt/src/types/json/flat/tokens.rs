@@ -237,13 +237,21 @@ pub(super) struct Packer<A> {
     actor: usize,
     counter: u64,
     at: Hlc,
+    latest: Hlc,
 }
 
 impl<A: Actor> Packer<A> {
     pub(super) fn new() -> Self {
         /// Enough for a small record.
         const FIRST_BYTES: usize = 128;
-        Self { actors: SmallVec::new(), out: Vec::with_capacity(FIRST_BYTES), actor: 0, counter: 0, at: Hlc(0) }
+        Self {
+            actors: SmallVec::new(),
+            out: Vec::with_capacity(FIRST_BYTES),
+            latest: Hlc(0),
+            actor: 0,
+            counter: 0,
+            at: Hlc(0),
+        }
     }
 
     pub(super) fn container(&mut self, head: Head) {
@@ -290,6 +298,9 @@ impl<A: Actor> Packer<A> {
         if let Some(bytes) = bytes {
             put_counted(bytes, &mut self.out);
         }
+        if tag <= MARKER {
+            self.latest = self.latest.max(at);
+        }
         (self.actor, self.counter, self.at) = (number, counter, at);
         Some(())
     }
@@ -304,6 +315,6 @@ impl<A: Actor> Packer<A> {
 
     pub(super) fn finish(self, role: Role, is_live: bool) -> Flat<A> {
         let (actors, bytes) = (self.actors, self.out.into_boxed_slice());
-        Flat { actors, bytes, role, is_live, is_listed: false, unpacked: OnceLock::new() }
+        Flat { actors, bytes, role, latest: self.latest, is_live, is_listed: false, unpacked: OnceLock::new() }
     }
 }
