@@ -187,7 +187,8 @@ impl IntervalSet {
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         let mut rest = Self::new();
-        let mut holes = other.runs.iter().peekable();
+        let start = self.runs.first().map_or(0, |run| run.first);
+        let mut holes = other.runs[other.runs.partition_point(|hole| hole.last < start)..].iter().peekable();
         for run in &self.runs {
             let mut first = run.first;
             while holes.next_if(|hole| hole.last < first).is_some() {}

@@ -80,9 +80,8 @@ impl<'e, S: DotStore> Edit<'e, S> {
     pub fn current(&mut self) -> S {
         self.delta.list();
         let mut now = self.base.cloned().unwrap_or_default();
-        let mut base_dots = self.session.context.clone();
-        base_dots.union(&now.dots());
-        now.join_delta(&base_dots.minus(&self.session.context), self.delta, &self.session.context);
+        let untouched = now.dots().minus(&self.session.context);
+        now.join_delta(&untouched, self.delta, &self.session.context);
         now
     }
 

@@ -9,6 +9,8 @@
 
 mod document;
 mod dvv_set;
+#[cfg(target_family = "wasm")]
+mod heap;
 mod json;
 mod steps;
 mod typed;
@@ -35,11 +37,6 @@ struct Engine {
     /// By id. The caller reuses the ids of closed ones.
     documents: Vec<Option<Box<dyn AnyDocument>>>,
 }
-
-/// It is smaller and faster than the default allocator.
-#[cfg(target_family = "wasm")]
-#[global_allocator]
-static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();
 
 thread_local! {
     static ENGINE: RefCell<Engine> = RefCell::default();

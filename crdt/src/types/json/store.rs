@@ -353,7 +353,10 @@ impl<A: Actor> Json<A> {
             let has_atom = |kind: &Atom| now.fields.atoms.iter().any(|(_, atom)| atom.value == *kind);
             let is_needed = |kind: &Atom| now.contents().any(|shown| shown == kind) && !has_atom(kind);
             let needed = containers.filter(|(_, atom)| is_needed(&atom.value)).map(|(dot, _)| renames.latest(dot));
-            place.session.context = place.session.context.minus(&needed.collect());
+            let needed: CausalContext<A> = needed.collect();
+            if !needed.is_empty() {
+                place.session.context = place.session.context.minus(&needed);
+            }
         }
         Ok(())
     }
