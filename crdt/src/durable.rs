@@ -30,7 +30,7 @@ use crate::kernel::runs::overlap;
 use crate::kernel::stable::Keep;
 use crate::kernel::undo::{Direction, UndoStack};
 use crate::sync::Syncable;
-use crate::sync::history::{History, Step, Update, Version};
+use crate::sync::history::{Advance, History, Update, Version};
 use crate::{Delta, Digest, Edit, Error, Replica, State, StoreBytes, SyncError};
 
 /// A replica of an object of type `S` that is kept in storage. Reads go to the type, as in `todos.get("milk")`.
@@ -318,7 +318,7 @@ where
     fn store_as_first_edit(&mut self, actor: ActorId, defaults: &Delta<S>) -> Result<(), Error<A>> {
         let change = self.history.next(&actor.into(), 0, defaults.to_bytes());
         self.flush(Some(&Record::Change(&change)), 0)?;
-        self.history.record(Step::Change(change));
+        self.history.record(Advance::Change(change));
         self.take(defaults);
         Ok(())
     }
@@ -516,7 +516,7 @@ where
         } else {
             self.flush(Some(&Record::Change(&change)), wall_ms)?;
         }
-        self.history.record(Step::Change(change));
+        self.history.record(Advance::Change(change));
         Ok(())
     }
 
@@ -605,7 +605,7 @@ where
                 if !delta.is_named() && delta.touched().is_bottom() {
                     self.erase(&self.history.version.clone());
                 }
-                (Step::Change(change), delta)
+                (Advance::Change(change), delta)
             }
             Update::Patch(version, patch) => {
                 patch.verify(self.state())?;
@@ -615,7 +615,7 @@ where
                     self.erase(&version);
                 }
                 self.jumps += 1;
-                (Step::Jump(version), patch.delta)
+                (Advance::Jump(version), patch.delta)
             }
         };
         self.history.record(step);

@@ -325,9 +325,9 @@ impl Core {
         self.turn(now, store, out).handle(event);
     }
 
-    fn on_event(&mut self, step: &mut Step<'_>, event: Event) {
-        let now = step.now;
-        let first_action_index = step.out.len();
+    fn on_event(&mut self, turn: &mut TurnState<'_>, event: Event) {
+        let now = turn.now;
+        let first_action_index = turn.out.len();
         self.note_time(now);
         // Most events concern one partition.
         let mut only_partition = match &event {
@@ -338,16 +338,16 @@ impl Core {
         };
         match event {
             Event::Client(id, request) => {
-                if let Some(request) = self.try_fast(step, Caller::Answer(Origin::Client(id)), request) {
-                    self.on_client(step, id, request);
+                if let Some(request) = self.try_fast(turn, Caller::Answer(Origin::Client(id)), request) {
+                    self.on_client(turn, id, request);
                 }
             }
-            Event::Peer(from, message) => self.on_message(step, from, message),
-            Event::Flushed(seq) => self.on_flushed(step, seq),
-            Event::Tick => self.on_tick(step),
+            Event::Peer(from, message) => self.on_message(turn, from, message),
+            Event::Flushed(seq) => self.on_flushed(turn, seq),
+            Event::Tick => self.on_tick(turn),
             Event::Due => {}
-            Event::View(view) => self.on_view(step, view),
-            Event::Ended(node) => self.on_node_exit(step, node),
+            Event::View(view) => self.on_view(turn, view),
+            Event::Ended(node) => self.on_node_exit(turn, node),
             Event::Scrub => self.start_scrub(),
             Event::Reincarnate(incarnation) => {
                 self.me.incarnation = incarnation;
@@ -357,13 +357,13 @@ impl Core {
             }
         }
         if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
-            self.send_hedges(step);
-            self.send_streams(step);
-            self.sweep_next(step);
-            self.apply_ready(step);
+            self.send_hedges(turn);
+            self.send_streams(turn);
+            self.sweep_next(turn);
+            self.apply_ready(turn);
             only_partition = None;
         }
-        self.end_event(step, only_partition, first_action_index);
+        self.end_event(turn, only_partition, first_action_index);
     }
 
     /// Notices if the process was paused since the last event.
@@ -376,12 +376,12 @@ impl Core {
     }
 
     /// Starts the requests that an event has let through, and completes its answers, which begin at this index.
-    fn end_event(&mut self, step: &mut Step<'_>, only_partition: Option<PartitionId>, first_action_index: usize) {
+    fn end_event(&mut self, turn: &mut TurnState<'_>, only_partition: Option<PartitionId>, first_action_index: usize) {
         if !self.ordering_queues.is_empty() {
-            self.dispatch_queued(step, only_partition);
+            self.dispatch_queued(turn, only_partition);
         }
         if !self.retried_writes.is_empty() {
-            self.mark_retries_uncertain(&mut step.out[first_action_index..]);
+            self.mark_retries_uncertain(&mut turn.out[first_action_index..]);
         }
     }
 
@@ -469,21 +469,21 @@ impl Core {
         self.active_expiry.take_expired_keys()
     }
 
-    fn on_tick(&mut self, step: &mut Step<'_>) {
+    fn on_tick(&mut self, turn: &mut TurnState<'_>) {
         self.tick_count += 1;
         let mut due = std::mem::take(&mut self.partitions_to_sync);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
         due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
         for partition in due {
-            self.sync_partition(step, partition);
+            self.sync_partition(turn, partition);
         }
-        self.watch_waiting(step);
-        self.expire_requests(step);
-        self.resume_all_waiters(step);
+        self.watch_waiting(turn);
+        self.expire_requests(turn);
+        self.resume_all_waiters(turn);
         if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
-            self.truncate_logs(step);
+            self.truncate_logs(turn);
         }
-        self.scrub(step);
+        self.scrub(turn);
         self.recompute_usage();
     }
 
@@ -520,7 +520,7 @@ impl Settings {
 }
 
 /// A turn in progress: the clocks and the store it came with, and the actions so far.
-struct Step<'s> {
+struct TurnState<'s> {
     now: Now,
     store: &'s dyn Store,
     out: &'s mut Vec<Action>,
@@ -534,7 +534,7 @@ struct Step<'s> {
     is_over_budget: bool,
 }
 
-impl<'s> Step<'s> {
+impl<'s> TurnState<'s> {
     fn new(now: Now, store: &'s dyn Store, out: &'s mut Vec<Action>) -> Self {
         let first_action = out.len();
         Self {

@@ -7,7 +7,7 @@ use crate::durable::log::{Record, Replayed};
 use crate::durable::{Deferral, Durable, failed, minter};
 use crate::kernel::repair::Findings;
 use crate::kernel::undo::UndoStack;
-use crate::sync::history::{Change, History, Step, Version};
+use crate::sync::history::{Advance, Change, History, Version};
 use crate::{Delta, Error, Replica, State, Storage, StoreBytes};
 
 impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
@@ -86,8 +86,10 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         let Some(records) = self.log.follow(appended) else { return false };
         let deferred = self.deferred_edits();
         let clashes = |record: &Replayed<S>| match (record, deferred.first()) {
-            (Replayed::Step(Step::Change(theirs), _), Some((ours, _))) => theirs.actor == ours.actor,
-            (Replayed::Step(Step::Jump(theirs), _), Some((ours, _))) => theirs.of(&ours.actor).count > ours.after.count,
+            (Replayed::Advance(Advance::Change(theirs), _), Some((ours, _))) => theirs.actor == ours.actor,
+            (Replayed::Advance(Advance::Jump(theirs), _), Some((ours, _))) => {
+                theirs.of(&ours.actor).count > ours.after.count
+            }
             (Replayed::Actor(_), Some(_)) => true,
             _ => false,
         };
@@ -97,7 +99,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         for record in records {
             match record {
                 Replayed::Actor(id) => self.id = id,
-                Replayed::Step(step, delta) => {
+                Replayed::Advance(step, delta) => {
                     self.history.record(step);
                     self.take(&delta);
                 }
@@ -126,7 +128,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         self.take_log(stored);
         for (change, _) in deferred {
             self.log.defer(&change);
-            self.history.record(Step::Change(change));
+            self.history.record(Advance::Change(change));
         }
     }
 

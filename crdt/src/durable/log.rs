@@ -8,7 +8,7 @@ use crate::bytes::frame::{self, Broken, COMPRESSED_FROM_BYTES, HEAD_BYTES, MAX_P
 use crate::bytes::{put_counted, put_varint};
 use crate::durable::options::OpenError;
 use crate::durable::storage::Storage;
-use crate::sync::history::{Change, History, Step, Version};
+use crate::sync::history::{Advance, Change, History, Version};
 use crate::{Delta, State, StoreBytes};
 
 const MAGIC: &[u8; 3] = b"dcl";
@@ -69,7 +69,7 @@ impl<A: ActorBytes> Record<'_, A> {
 /// A decoded [`Record`].
 pub(super) enum Replayed<S: StoreBytes> {
     Actor(ActorId),
-    Step(Step<S::Actor>, Delta<S>),
+    Advance(Advance<S::Actor>, Delta<S>),
     Note(Vec<u8>),
 }
 
@@ -81,9 +81,11 @@ fn replay<S: StoreBytes>(payload: &[u8], mut take: impl FnMut(Replayed<S>)) -> R
             [CHANGE] => {
                 let change = Change::read(&mut from)?;
                 let delta = Delta::from_own_bytes(&change.delta)?;
-                Replayed::Step(Step::Change(change), delta)
+                Replayed::Advance(Advance::Change(change), delta)
             }
-            [JUMP] => Replayed::Step(Step::Jump(Version::read(&mut from)?), Delta::from_own_bytes(from.counted()?)?),
+            [JUMP] => {
+                Replayed::Advance(Advance::Jump(Version::read(&mut from)?), Delta::from_own_bytes(from.counted()?)?)
+            }
             [NOTE] => Replayed::Note(from.counted()?.to_vec()),
             [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
         });
@@ -200,7 +202,7 @@ impl<T: Storage> Log<T> {
                 Ok((payload, len)) => {
                     let replayed = replay(&payload, |record| match record {
                         Replayed::Actor(id) => contents.id = Some(id),
-                        Replayed::Step(step, delta) => {
+                        Replayed::Advance(step, delta) => {
                             contents.state.take(&delta);
                             contents.history.record(step);
                         }
@@ -260,7 +262,7 @@ impl<T: Storage> Log<T> {
     pub(super) fn pending_changes<S: StoreBytes>(&self) -> Vec<(Change<S::Actor>, Delta<S>)> {
         let mut changes = Vec::new();
         let replayed = replay(&self.pending, |record| {
-            if let Replayed::Step(Step::Change(change), delta) = record {
+            if let Replayed::Advance(Advance::Change(change), delta) = record {
                 changes.push((change, delta));
             }
         });

@@ -12,7 +12,7 @@ use crate::hub::subscription::Request;
 use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
 use crate::kernel::stable::Keep;
 use crate::kernel::twins::{Retired, held};
-use crate::sync::history::{Head, History, Step};
+use crate::sync::history::{Advance, Head, History};
 use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
 
 /// The first byte of a part that has changes.
@@ -120,7 +120,7 @@ impl<C: Synced> Merged<C> {
                 let delta = Delta::from_own_bytes(&change.delta)?;
                 // A device that has sent two nodes different edits under one dot loses one of them.
                 if self.replica.state_mut().check(&delta).is_ok() {
-                    self.take(Step::Change(change), &delta);
+                    self.take(Advance::Change(change), &delta);
                 }
             }
         }
@@ -173,7 +173,7 @@ impl<C: Synced> Merged<C> {
             let minter = minter(ActorId(0), &state);
             self.replica =
                 Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
-            self.history.record(Step::Jump(version));
+            self.history.record(Advance::Jump(version));
             return;
         }
         while let Err(twice) = self.replica.state_mut().check(&state.to_delta()) {
@@ -187,12 +187,12 @@ impl<C: Synced> Merged<C> {
         let mut findings = std::mem::take(&mut self.replica.findings);
         findings.observe_state(self.replica.state(), &state);
         findings.observe_state(&state, self.replica.state());
-        self.take(Step::Jump(version), &state.to_delta());
+        self.take(Advance::Jump(version), &state.to_delta());
         self.replica.findings = findings;
     }
 
-    fn take(&mut self, step: Step<ActorId>, delta: &Delta<C>) {
-        if let Step::Change(change) = &step {
+    fn take(&mut self, step: Advance<ActorId>, delta: &Delta<C>) {
+        if let Advance::Change(change) = &step {
             self.replica.findings.change_ms = Some(change.head().at_ms);
         }
         self.replica.take_checked(delta);
@@ -237,7 +237,7 @@ impl<C: Synced> Merged<C> {
         let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
         change.write(&mut part);
         author.0 = Some((actor, change.head()));
-        self.history.record(Step::Change(change));
+        self.history.record(Advance::Change(change));
         Part::Changes(part)
     }
 
@@ -267,7 +267,7 @@ impl<C: Synced> Merged<C> {
         version.raise(&actor, head);
         author.0 = Some((actor, head));
         self.history.forget(&version);
-        self.take(Step::Jump(version), &delta);
+        self.take(Advance::Jump(version), &delta);
         Ok(())
     }
 
@@ -330,7 +330,7 @@ impl<C: Synced> Merged<C> {
             let patch = Patch::read(patch)?;
             patch.verify(self.replica.state())?;
             self.check(&patch.delta, actors)?;
-            self.take(Step::Jump(version.clone()), &patch.delta);
+            self.take(Advance::Jump(version.clone()), &patch.delta);
         }
         Ok(is_new)
     }
@@ -350,7 +350,7 @@ impl<C: Synced> Merged<C> {
                 return Err(SyncError::ActorReused.into());
             }
             change.write(part);
-            self.take(Step::Change(change), &delta);
+            self.take(Advance::Change(change), &delta);
             Ok(())
         } else if ours.count < change.after.count {
             Err(ProblemKind::Missing.because("the node lacks an earlier edit of this device"))

@@ -30,7 +30,7 @@ use crate::kernel::runs::{VisitRun, collect, overlap};
 use crate::kernel::stable::Cut;
 use crate::kernel::store::{Removal, differ};
 use crate::kernel::undo::Renames;
-use crate::sequence::seq::draft::{Draft, Step};
+use crate::sequence::seq::draft::{Draft, Replacement};
 use crate::sequence::seq::order::Ordered;
 use crate::sequence::seq::span::{Id, Span};
 use crate::{DotStore, Edit, Error};
@@ -333,7 +333,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
             }
         }
         if len > 0 {
-            delta.draft.record(base.map_or(0, Seq::len), Step { replaces: 0..len, inserted: None });
+            delta.draft.record(base.map_or(0, Seq::len), Replacement { replaces: 0..len, inserted: None });
         }
         Ok(())
     }

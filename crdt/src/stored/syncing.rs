@@ -4,7 +4,7 @@ use causal::{ActorBytes, Reader};
 
 use crate::stored::{Batch, Encode, Records, Stored, failed};
 use crate::sync::Syncable;
-use crate::sync::history::{Change, History, Step, Update, Version};
+use crate::sync::history::{Advance, Change, History, Update, Version};
 use crate::{Error, State, StoreBytes, SyncError};
 
 /// A history in records.
@@ -13,7 +13,7 @@ pub(super) struct Journal<A> {
     /// The number of the oldest change's record.
     first: u64,
     /// The step that the next write stands for, if it comes from a peer.
-    incoming: Option<Step<A>>,
+    incoming: Option<Advance<A>>,
 }
 
 fn change_key(prefix: &[u8], number: u64) -> Vec<u8> {
@@ -38,10 +38,10 @@ impl<A: ActorBytes> Journal<A> {
 
     /// Adds the step of a write to its batch. A write that no peer has sent is a change of this actor.
     pub(super) fn record(&mut self, actor: &A, delta: Option<Encode<'_>>, prefix: &[u8], batch: &mut Batch) {
-        let own = |delta: Encode<'_>| Step::Change(self.history.next(actor, 0, delta()));
+        let own = |delta: Encode<'_>| Advance::Change(self.history.next(actor, 0, delta()));
         let Some(step) = self.incoming.take().or_else(|| delta.map(own)) else { return };
         let (mut record, stored) = (Vec::new(), self.first..self.first + self.history.recent.len() as u64);
-        if let Step::Change(change) = &step {
+        if let Advance::Change(change) = &step {
             change.write(&mut record);
         }
         self.first += self.history.record(step) as u64;
@@ -69,7 +69,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             // All that it has so far counts as one change, which is no longer kept.
             version.raise(actor, journal.history.next(actor, 0, self.context().to_bytes()).head());
         }
-        journal.incoming = Some(Step::Jump(version));
+        journal.incoming = Some(Advance::Jump(version));
         journal.record(actor, None, &self.prefix, &mut batch);
         self.records.write(batch).map_err(failed)?;
         Ok(self.journal.insert(journal))
@@ -93,10 +93,10 @@ impl<S: StoreBytes, R: Records> Syncable for Stored<S, R> {
 
     fn merge_update(&mut self, update: Update<S>) -> Result<(), SyncError<S::Actor>> {
         let (step, delta) = match update {
-            Update::Change(change, delta) => (Step::Change(change), delta),
+            Update::Change(change, delta) => (Advance::Change(change), delta),
             Update::Patch(version, patch) => {
                 patch.verify(&self.load_all()?)?;
-                (Step::Jump(version), patch.delta)
+                (Advance::Jump(version), patch.delta)
             }
         };
         self.journal()?.incoming = Some(step);

@@ -180,7 +180,7 @@ impl<A: ActorBytes> Change<A> {
 
 /// A step in a history: one change, or a jump to a version whose changes are not known one by one.
 #[derive(Clone, Debug)]
-pub(crate) enum Step<A> {
+pub(crate) enum Advance<A> {
     Change(Change<A>),
     Jump(Version<A>),
 }
@@ -235,13 +235,13 @@ impl<A: Actor> History<A> {
     }
 
     /// Adds a step, and returns the number of old changes that it has pushed out.
-    pub(crate) fn record(&mut self, step: Step<A>) -> usize {
+    pub(crate) fn record(&mut self, step: Advance<A>) -> usize {
         match step {
-            Step::Jump(version) => {
+            Advance::Jump(version) => {
                 self.version.join(&version);
                 self.latest = self.version.latest();
             }
-            Step::Change(change) => {
+            Advance::Change(change) => {
                 let head = change.head();
                 self.version.raise(&change.actor, head);
                 self.latest = self.latest.take().max(Some((head.at_ms, change.actor.clone())));

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Change;
@@ -47,17 +47,17 @@ impl ActiveExpiry {
 
 impl Core {
     /// Sweeps the next partition in the queue, if a sweep is due.
-    pub(super) fn sweep_next(&mut self, step: &mut Step<'_>) {
-        if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
+    pub(super) fn sweep_next(&mut self, turn: &mut TurnState<'_>) {
+        if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > turn.now.mono_ms) {
             return;
         }
         let (Some(view), Some(partition)) = (self.view.clone(), self.active_expiry.due_partitions.pop_front()) else {
             return;
         };
-        self.active_expiry.next_sweep_ms = step.now.mono_ms + SWEEP_PAUSE_MS;
+        self.active_expiry.next_sweep_ms = turn.now.mono_ms + SWEEP_PAUSE_MS;
         // No separate edits: the event may just have rewritten one of these keys.
         if !self.jobs.is_busy(partition) {
-            self.expire_keys(step, &view, partition);
+            self.expire_keys(turn, &view, partition);
         }
     }
 
@@ -115,29 +115,29 @@ impl Core {
     }
 
     /// Queues a sweep that was waiting for a replica's clock.
-    pub(super) fn queue_sweep_if_due(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
-        let local = self.partitions.get(partition).filter(|local| local.may_expire(step.now.wall_ms));
-        if local.is_some_and(|local| self.due_sweep(view, local, step.now.wall_ms).is_some()) {
+    pub(super) fn queue_sweep_if_due(&mut self, turn: &TurnState<'_>, view: &View, partition: PartitionId) {
+        let local = self.partitions.get(partition).filter(|local| local.may_expire(turn.now.wall_ms));
+        if local.is_some_and(|local| self.due_sweep(view, local, turn.now.wall_ms).is_some()) {
             self.active_expiry.add(partition);
         }
     }
 
     /// Sweeps a few keys, or asks the other replicas for their clocks if only those are missing.
-    fn expire_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    fn expire_keys(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get(partition) else { return };
-        let now_ms = step.now.wall_ms;
+        let now_ms = turn.now.wall_ms;
         let Some((until_ms, sweep)) = self.due_sweep(view, local, now_ms) else {
             let once_reported = self.sweep_limit(view, local, now_ms, |_| Some(now_ms));
             if once_reported.is_some_and(|(until_ms, _)| local.may_expire(until_ms)) {
                 let me = self.me.node;
                 for node in view.replicas(partition).all().filter(|node| *node != me && view.alive.contains(node)) {
-                    self.send_clock(step, view, partition, node, true);
+                    self.send_clock(turn, view, partition, node, true);
                 }
             }
             return;
         };
         assert!(until_ms <= now_ms, "a sweep removes no key before its TTL has passed");
-        let env = self.env(step.now);
+        let env = self.env(turn.now);
         let procedures = Arc::clone(&self.procedures);
         let remove = move |p: &mut Partition, txn: &mut Txn<'_>| {
             let mut changes = Vec::new();
@@ -150,8 +150,8 @@ impl Core {
             Ok((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
         };
         // A large key is swept by a job. An attempt in place could notify the small ones twice.
-        let is_long = self.record_budget(step, partition).and_then(|records| {
-            self.transact_or_warn(step, partition, |p, txn| {
+        let is_long = self.record_budget(turn, partition).and_then(|records| {
+            self.transact_or_warn(turn, partition, |p, txn| {
                 p.has_large_due_key(txn, (until_ms, KEYS_PER_SWEEP), records)
             })
         });
@@ -160,18 +160,18 @@ impl Core {
                 partition,
                 (),
                 move |(), p, txn| remove(p, txn),
-                move |core, step, (), swept| swept.into_iter().for_each(|it| core.send_sweep(step, partition, it)),
+                move |core, turn, (), swept| swept.into_iter().for_each(|it| core.send_sweep(turn, partition, it)),
             );
         } else {
-            let swept = self.transact(step, partition, remove);
-            self.send_sweep(step, partition, swept);
+            let swept = self.transact(turn, partition, remove);
+            self.send_sweep(turn, partition, swept);
         }
     }
 
     /// Sends the delta of a sweep, given with the number of keys that it removed and whether more are due.
     fn send_sweep(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         swept: Result<(Vec<Change>, u64, bool), Failure>,
     ) {
@@ -181,10 +181,10 @@ impl Core {
                 if has_more {
                     self.active_expiry.add(partition);
                 }
-                self.send_unacknowledged(step, partition, &changes);
+                self.send_unacknowledged(turn, partition, &changes);
             }
             Err(why) => {
-                step.out.push(Action::Alarm(format!("partition {partition}: cannot remove expired keys: {why:?}")))
+                turn.out.push(Action::Alarm(format!("partition {partition}: cannot remove expired keys: {why:?}")))
             }
         }
     }

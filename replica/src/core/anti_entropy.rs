@@ -7,7 +7,7 @@ use crate::cluster::SILENCE_MS;
 use crate::context::Context;
 use crate::core::in_flight::RepairRequest;
 use crate::core::moves::bootstraps_without_majority;
-use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, Step};
+use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, TurnState};
 use crate::id::{Actor, Incarnation, NodeId, PartitionId};
 use crate::layout::View;
 use crate::layout::detours::Detour;
@@ -22,54 +22,54 @@ const LOGS_PER_TICK: usize = 8;
 
 impl Core {
     /// Runs one anti-entropy round for a partition.
-    pub(super) fn sync_partition(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        self.resume_patches(step, partition);
+    pub(super) fn sync_partition(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        self.resume_patches(turn, partition);
         let Some(view) = self.view.clone().filter(|_| !self.jobs.is_busy(partition)) else { return };
-        self.query_previous_owners(step, &view, partition);
-        self.store_retractions(step, partition);
-        self.sample_zone_lag(&view, partition, Some(step.now.mono_ms));
+        self.query_previous_owners(turn, &view, partition);
+        self.store_retractions(turn, partition);
+        self.sample_zone_lag(&view, partition, Some(turn.now.mono_ms));
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        local.age(step.now.mono_ms);
+        local.age(turn.now.mono_ms);
         local.prune_removed(|node| view.alive.contains(node));
         let replicas = view.replicas(partition);
         if !replicas.contains(self.me.node) && !local.holds_anything() {
-            return self.finish_drop(step, &view, partition);
+            return self.finish_drop(turn, &view, partition);
         }
-        local.time_out_pull(step.now.mono_ms, ANSWER_TIMEOUT_MS);
-        self.collect_garbage(step, &view, partition);
-        self.clear_stale_flags(&view, partition, step.now.mono_ms);
-        self.survey_members(step, &view, partition);
+        local.time_out_pull(turn.now.mono_ms, ANSWER_TIMEOUT_MS);
+        self.collect_garbage(turn, &view, partition);
+        self.clear_stale_flags(&view, partition, turn.now.mono_ms);
+        self.survey_members(turn, &view, partition);
         let is_me = |node| node == self.me.node;
         if !replicas.serving.is_empty() && replicas.all().chain(self.unconfirmed_owners(partition)).all(is_me) {
             return;
         }
-        self.watch_stream(step, &view, partition);
-        self.request_stability_reports(step, &view, partition);
+        self.watch_stream(turn, &view, partition);
+        self.request_stability_reports(turn, &view, partition);
         for node in self.unsynced_peers(&view, partition) {
-            self.send_clock(step, &view, partition, node, true);
+            self.send_clock(turn, &view, partition, node, true);
         }
-        self.try_finish_move(step, partition);
-        self.verify(step, partition);
+        self.try_finish_move(turn, partition);
+        self.verify(turn, partition);
     }
 
     /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
-    fn collect_garbage(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    fn collect_garbage(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
         local.cleanup.max_sealable_incarnation = match self.settings.over_after_ms {
             0 => Some(Incarnation(u32::MAX)),
-            after_ms => Some(Incarnation::latest_at(step.now.wall_ms.saturating_sub(after_ms))),
+            after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
         };
-        if view.coordinator(partition) == Some(self.me.node) && local.may_expire(step.now.wall_ms) {
+        if view.coordinator(partition) == Some(self.me.node) && local.may_expire(turn.now.wall_ms) {
             self.active_expiry.add(partition);
         }
         if local.awaits_stability() {
-            self.transact_or_warn(step, partition, |p, txn| p.advance_stability(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.advance_stability(txn));
         }
         if self.partitions.get(partition).is_some_and(Partition::can_prune_residuals) {
-            self.transact_or_warn(step, partition, |p, txn| p.prune_residuals(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.prune_residuals(txn));
         }
         if self.partitions.get(partition).is_some_and(Partition::is_measuring_log) {
-            self.transact_or_warn(step, partition, |p, txn| p.measure_log(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.measure_log(txn));
         }
     }
 
@@ -80,15 +80,15 @@ impl Core {
     }
 
     /// Asks for the clocks and fence reports that counter resets and retired incarnations wait for.
-    fn request_stability_reports(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    fn request_stability_reports(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get(partition) else { return };
         let to_poll = if self.is_replica(partition) { local.nodes_to_poll() } else { BTreeSet::new() };
         let to_close = local.missing_fence_reports();
         for node in to_poll.into_iter().filter(|node| view.alive.contains(node)) {
-            self.send_clock(step, view, partition, node, true);
+            self.send_clock(turn, view, partition, node, true);
         }
         for (node, actor) in to_close.into_iter().filter(|(node, _)| view.alive.contains(node)) {
-            step.out.push(Action::Send(node, Message::Close(partition, actor)));
+            turn.out.push(Action::Send(node, Message::Close(partition, actor)));
         }
     }
 
@@ -125,7 +125,7 @@ impl Core {
     }
 
     /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
-    pub(super) fn truncate_logs(&mut self, step: &mut Step<'_>) {
+    pub(super) fn truncate_logs(&mut self, turn: &mut TurnState<'_>) {
         let locals = self.partitions.iter().filter(|local| local.cluster.is_replica && !self.jobs.is_busy(local.id));
         let mut logs: Vec<(u64, PartitionId)> = locals.map(|local| (local.log_bytes(), local.id)).collect();
         let mut total_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
@@ -139,7 +139,7 @@ impl Core {
             if total_bytes <= self.settings.log_bytes {
                 break;
             }
-            self.transact_or_warn(step, partition, |p, txn| p.truncate_log(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.truncate_log(txn));
             let left = self.partitions.get(partition).map_or(0, |local| local.log_bytes());
             total_bytes = total_bytes.saturating_sub(bytes.saturating_sub(left));
         }
@@ -147,7 +147,7 @@ impl Core {
 
     pub(super) fn send_clock(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         view: &View,
         partition: PartitionId,
         to: NodeId,
@@ -165,12 +165,12 @@ impl Core {
             placement,
             serves: replicas.serving.contains(&self.me.node) && !self.partitions_to_bootstrap.contains(&partition),
         };
-        self.emit_when_on_disk(step, partition, Action::Send(to, Message::Clock(partition, note, clock)));
+        self.emit_when_on_disk(turn, partition, Action::Send(to, Message::Clock(partition, note, clock)));
     }
 
     pub(super) fn on_clock(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         note: ClockNote,
@@ -183,75 +183,75 @@ impl Core {
             return;
         }
         let is_behind = local.is_behind(from, &clock);
-        local.record_clock(from, clock, note, step.now.wall_ms);
+        local.record_clock(from, clock, note, turn.now.wall_ms);
         self.sample_zone_lag(&view, partition, None);
         let has_stopped_serving = note.placement == view.placement_of(partition) && !note.serves;
         if has_stopped_serving {
-            self.drop_previous_owner(step, partition, from);
+            self.drop_previous_owner(turn, partition, from);
         }
         let Some(local) = self.partitions.get_mut(partition) else { return };
         let is_idle = local.can_pull();
         if note.ask {
-            self.send_clock(step, &view, partition, from, false);
+            self.send_clock(turn, &view, partition, from, false);
         }
         if is_behind && is_idle && !waits_for_relay && view.replicas(partition).contains(self.me.node) {
-            self.pull(step, partition, from);
+            self.pull(turn, partition, from);
         }
-        self.transact_or_warn(step, partition, |p, txn| p.advance_stability(txn));
-        self.try_finish_move(step, partition);
-        self.queue_sweep_if_due(step, &view, partition);
+        self.transact_or_warn(turn, partition, |p, txn| p.advance_stability(txn));
+        self.try_finish_move(turn, partition);
+        self.queue_sweep_if_due(turn, &view, partition);
     }
 
     /// Answers whether this node has fenced an actor, and with the events that it has received of it.
-    pub(super) fn on_close(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, actor: Actor) {
+    pub(super) fn on_close(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId, actor: Actor) {
         let Some(local) = self.partitions.get(partition) else { return };
         if local.cluster.roster.has_fenced(&actor) {
             let closed = Action::Send(from, Message::Closed(partition, actor, local.received_dots().until(&actor)));
-            self.emit_when_on_disk(step, partition, closed);
+            self.emit_when_on_disk(turn, partition, closed);
         }
     }
 
-    pub(super) fn pull(&mut self, step: &mut Step<'_>, partition: PartitionId, from: NodeId) {
+    pub(super) fn pull(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, from: NodeId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        local.catch_up.pending_pull = Some((from, step.now.mono_ms));
-        step.out.push(Action::Send(from, Message::Pull(partition, local.known_for(from))));
+        local.catch_up.pending_pull = Some((from, turn.now.mono_ms));
+        turn.out.push(Action::Send(from, Message::Pull(partition, local.known_for(from))));
     }
 
-    pub(super) fn on_pull(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
-        let now_ms = step.now.mono_ms;
+    pub(super) fn on_pull(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
+        let now_ms = turn.now.mono_ms;
         let request = RepairRequest::Missing(clock.clone());
         if self.repairs_in_flight.is_in_flight(from, partition, &request, now_ms) {
             return;
         }
-        let receiver = self.receiver(step, from);
-        let backlog = self.transact_or_warn(step, partition, |p, txn| {
+        let receiver = self.receiver(turn, from);
+        let backlog = self.transact_or_warn(turn, partition, |p, txn| {
             Ok((p.backlog(txn, receiver, clock)?, p.clock().clone(), p.residual().clone()))
         });
         match backlog {
             None => {}
-            Some((Backlog::Stream, ..)) => step.out.push(Action::Send(from, Message::MustStream(partition))),
+            Some((Backlog::Stream, ..)) => turn.out.push(Action::Send(from, Message::MustStream(partition))),
             Some((Backlog::Keys(keys, more), own, residual)) => {
                 if !keys.is_empty() {
                     self.repairs_in_flight.record(from, partition, request, now_ms);
                 }
                 let missing = Box::new(MissingKeys { keys, clock: own, residual, more, asked_with: clock.clone() });
-                self.send_page(step, partition, from, Page::Missing(missing));
+                self.send_page(turn, partition, from, Page::Missing(missing));
             }
         }
     }
 
-    pub(super) fn receiver(&self, step: &Step<'_>, node: NodeId) -> Receiver {
+    pub(super) fn receiver(&self, turn: &TurnState<'_>, node: NodeId) -> Receiver {
         Receiver {
             node,
             is_remote: self.view.as_ref().is_some_and(|view| view.is_remote(node)),
-            now_ms: step.now.mono_ms,
+            now_ms: turn.now.mono_ms,
         }
     }
 
     /// Stores a page whose source lacks `needs`, applies what has stopped waiting, and asks for the next page.
     pub(super) fn on_page(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         page: Page,
@@ -261,11 +261,11 @@ impl Core {
             return;
         }
         for (_, state) in page.keys().iter().flat_map(|key| &key.cells) {
-            self.observe_hlc(crdt::reading::latest(&state.live), step.now.wall_ms);
+            self.observe_hlc(crdt::reading::latest(&state.live), turn.now.wall_ms);
         }
-        let now_ms = step.now.mono_ms;
+        let now_ms = turn.now.mono_ms;
         let has_more = matches!(&page, Page::Missing(missing) if missing.more);
-        let is_expected = self.transact_or_warn(step, partition, |p, txn| match page {
+        let is_expected = self.transact_or_warn(turn, partition, |p, txn| match page {
             Page::Missing(missing) => Ok(p.receive_missing(txn, from, missing, needs)),
             Page::Range(range) => Ok(p.receive_range(txn, from, range, (needs, now_ms))),
         });
@@ -273,30 +273,30 @@ impl Core {
             return;
         }
         if has_more {
-            self.pull(step, partition, from);
+            self.pull(turn, partition, from);
         }
-        self.apply_waiting(step, partition);
+        self.apply_waiting(turn, partition);
         let Some(local) = self.partitions.get_mut(partition) else { return };
         // The next owner coordinates meanwhile.
         local.catch_up.may_be_stale |= local.is_far_behind();
         if let Some(stream) = local.inbound().filter(|stream| stream.source == from) {
-            step.out.push(Action::Send(from, Message::Stream(partition, stream.cursor.clone())));
+            turn.out.push(Action::Send(from, Message::Stream(partition, stream.cursor.clone())));
         }
     }
 
     /// Reports the new clock at once, because the source may be waiting for it.
-    pub(super) fn on_transfer_end(&mut self, step: &mut Step<'_>, partition: PartitionId, source: NodeId) {
+    pub(super) fn on_transfer_end(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, source: NodeId) {
         let (Some(view), Some(local)) = (self.view.clone(), self.partitions.get(partition)) else { return };
         if local.is_pulling_from(source) {
             return;
         }
         if source != self.me.node {
-            self.send_clock(step, &view, partition, source, false);
+            self.send_clock(turn, &view, partition, source, false);
         }
         if view.is_remote(source) {
-            self.notify_own_zone(step, &view, partition);
+            self.notify_own_zone(turn, &view, partition);
         }
-        self.try_finish_move(step, partition);
+        self.try_finish_move(turn, partition);
     }
 
     /// The source has damaged records in the requested range.
@@ -308,7 +308,7 @@ impl Core {
         }
     }
 
-    pub(super) fn on_must_stream(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId) {
+    pub(super) fn on_must_stream(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
         // A late duplicate must not discard the pages that have arrived since.
         let is_current = local.is_pulling_from(from) || !local.has_transfer_from(from);
@@ -318,21 +318,21 @@ impl Core {
             return;
         }
         local.catch_up.may_be_stale = true;
-        let now_ms = step.now.mono_ms;
-        if self.transact_or_warn(step, partition, |p, txn| Ok(p.begin_stream(txn, from, now_ms))) == Some(true) {
-            step.out.push(Action::Send(from, Message::Stream(partition, None)));
+        let now_ms = turn.now.mono_ms;
+        if self.transact_or_warn(turn, partition, |p, txn| Ok(p.begin_stream(txn, from, now_ms))) == Some(true) {
+            turn.out.push(Action::Send(from, Message::Stream(partition, None)));
         }
     }
 
     /// Requests a lost range again, and abandons the stream if its source is unreachable or stalled.
-    fn watch_stream(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    fn watch_stream(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
         let Some(stream) = local.inbound() else { return };
-        let silence_ms = step.now.mono_ms.saturating_sub(stream.last_progress_ms);
+        let silence_ms = turn.now.mono_ms.saturating_sub(stream.last_progress_ms);
         if !view.alive.contains(&stream.source) || silence_ms > STREAM_STALL_MS {
             local.abandon_stream();
         } else if silence_ms > ANSWER_TIMEOUT_MS {
-            step.out.push(Action::Send(stream.source, Message::Stream(partition, stream.cursor.clone())));
+            turn.out.push(Action::Send(stream.source, Message::Stream(partition, stream.cursor.clone())));
         }
     }
 

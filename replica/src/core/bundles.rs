@@ -6,7 +6,7 @@ mod receive;
 use std::collections::BTreeSet;
 
 use crate::core::durability::{Deferred, WaitFor};
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{Actor, NodeId, PartitionId};
 use crate::layout::{MAX_REPLICAS, View};
 use crate::message::{Message, Ticket};
@@ -175,9 +175,9 @@ impl Core {
         self.bundles.send(out);
     }
 
-    pub(super) fn set_bundle_readers(&mut self, step: &mut Step<'_>, readers: &BTreeSet<NodeId>) {
+    pub(super) fn set_bundle_readers(&mut self, turn: &mut TurnState<'_>, readers: &BTreeSet<NodeId>) {
         if self.bundles.readers != *readers {
-            self.leave_fast_path(step);
+            self.leave_fast_path(turn);
             self.bundles.readers.clone_from(readers);
             self.update_bundle_routes();
         }
@@ -207,11 +207,11 @@ impl Core {
         to: MemberIndex,
         about: (PartitionId, Ticket),
         reply: Reply,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
     ) {
         match self.awaited_batch(WaitFor::Promised(self.last_batch_of(about.0))) {
             Some(seq) => self.defer(seq, Deferred::Reply(self.bundles.node(to), about, reply)),
-            None => self.reply(to, about, reply, step),
+            None => self.reply(to, about, reply, turn),
         }
     }
 
@@ -221,18 +221,18 @@ impl Core {
         to: MemberIndex,
         (partition, ticket): (PartitionId, Ticket),
         reply: Reply,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
     ) {
         let Member { actor, reads_bundles, bundle } = &mut self.bundles.members[usize::from(to)];
         if !*reads_bundles {
-            return step.out.push(Action::Send(actor.node, reply.to_message(ticket, partition)));
+            return turn.out.push(Action::Send(actor.node, reply.to_message(ticket, partition)));
         }
         if bundle.len() == 0 {
             self.bundles.open.push(to);
         }
         bundle.add_reply((partition, ticket), reply);
         if bundle.len() >= FULL_BYTES {
-            self.bundles.send(step.out);
+            self.bundles.send(turn.out);
         }
     }
 
@@ -242,11 +242,11 @@ impl Core {
         to: NodeId,
         about: (PartitionId, Ticket),
         reply: Reply,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
     ) {
         match self.bundles.index_of(to) {
-            Some(member) => self.reply(member, about, reply, step),
-            None => step.out.push(Action::Send(to, reply.to_message(about.1, about.0))),
+            Some(member) => self.reply(member, about, reply, turn),
+            None => turn.out.push(Action::Send(to, reply.to_message(about.1, about.0))),
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::partition::Partition;
@@ -188,11 +188,11 @@ impl Core {
     /// Ends a turn. Its batch precedes its other actions, so that the shell has applied the edits before any client or
     /// peer can learn of them.
     #[inline]
-    pub(super) fn end_turn(&mut self, step: &mut Step<'_>) {
+    pub(super) fn end_turn(&mut self, turn: &mut TurnState<'_>) {
         if self.output.uses_wal {
             self.table.get_mut().evict();
-        } else if step.has_batch {
-            step.out.insert(step.first_action_index, Action::Write(self.take_batch()));
+        } else if turn.has_batch {
+            turn.out.insert(turn.first_action_index, Action::Write(self.take_batch()));
         }
     }
 }

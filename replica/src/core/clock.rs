@@ -2,7 +2,7 @@
 
 use causal::{FarFuture, Hlc, HybridClock};
 
-use crate::core::{Action, Core, Now, Step};
+use crate::core::{Action, Core, Now, TurnState};
 use crate::id::NodeId;
 use crate::partition::WriteEnv;
 
@@ -36,11 +36,11 @@ impl Core {
     }
 
     /// Like [`Self::observe_hlc`], for a new write by `writer`. Warns if its clock is too far ahead.
-    pub(super) fn observe_writer_hlc(&mut self, step: &mut Step<'_>, writer: NodeId, at: Hlc) {
-        let Err(FarFuture { ahead_ms, .. }) = self.hlc.observe(at, step.now.wall_ms) else { return };
-        if self.skew_warned_at_ms.is_none_or(|warned_ms| step.now.mono_ms >= warned_ms + WARNING_INTERVAL_MS) {
-            self.skew_warned_at_ms = Some(step.now.mono_ms);
-            step.out.push(Action::ClockAhead(writer, ahead_ms));
+    pub(super) fn observe_writer_hlc(&mut self, turn: &mut TurnState<'_>, writer: NodeId, at: Hlc) {
+        let Err(FarFuture { ahead_ms, .. }) = self.hlc.observe(at, turn.now.wall_ms) else { return };
+        if self.skew_warned_at_ms.is_none_or(|warned_ms| turn.now.mono_ms >= warned_ms + WARNING_INTERVAL_MS) {
+            self.skew_warned_at_ms = Some(turn.now.mono_ms);
+            turn.out.push(Action::ClockAhead(writer, ahead_ms));
         }
     }
 }

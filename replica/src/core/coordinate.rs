@@ -21,7 +21,7 @@ use crate::core::coordinate::fast::LocalResult;
 use crate::core::coordinate::read::PendingRead;
 use crate::core::durability::WaitFor;
 use crate::core::read_budget::Reservation;
-use crate::core::{Core, Durability, Origin, Step};
+use crate::core::{Core, Durability, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -130,9 +130,9 @@ impl Task {
         Route { partition: self.partition, locality: self.required_quorum.locality }
     }
 
-    fn into_pending(self, step: &Step<'_>, awaited: Awaited) -> PendingRequest {
+    fn into_pending(self, turn: &TurnState<'_>, awaited: Awaited) -> PendingRequest {
         let Task { origin, partition, required_quorum: need, timeout_ms, placement_digest, .. } = self;
-        let deadline_ms = step.now.mono_ms.saturating_add(timeout_ms);
+        let deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms);
         PendingRequest {
             origin,
             deadline_ms,
@@ -179,7 +179,7 @@ impl Core {
 
     fn coordinate(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         origin: Origin,
         request: Request,
         forwarder: Option<(NodeId, ForwarderRole)>,
@@ -199,13 +199,13 @@ impl Core {
         let need = term_quorum.unwrap_or(need);
         let owners = replicas.owners_with_lost();
         if need.max_count() > owners.max(1) {
-            return step.out.push(origin.fail(Failure::TooManyOwners { owners }));
+            return turn.out.push(origin.fail(Failure::TooManyOwners { owners }));
         }
         if replicas.serving.is_empty() || !self.has_partition(partition) {
-            return step.out.push(origin.fail(Failure::NotAnOwner));
+            return turn.out.push(origin.fail(Failure::NotAnOwner));
         }
         if self.must_park(&request) {
-            return self.park(step, origin, request);
+            return self.park(turn, origin, request);
         }
         let has_session = request.session.is_some();
         let exposure = request.tells;
@@ -224,12 +224,12 @@ impl Core {
         };
         let is_plain = need.on_disk == 0 && replicas.is_healthy(&view.alive);
         if !is_plain && let Some(failure) = self.unreachable_quorum(&view, task, &request) {
-            return step.out.push(origin.fail(failure));
+            return turn.out.push(origin.fail(failure));
         }
         if task.is_in_term && !self.is_readable_owner(partition) {
-            return self.fail_or_forward(step, origin, request, self.no_quorum(partition, need, Vec::new(), false));
+            return self.fail_or_forward(turn, origin, request, self.no_quorum(partition, need, Vec::new(), false));
         }
-        let Some(request) = self.await_term(step, task, request) else { return };
+        let Some(request) = self.await_term(turn, task, request) else { return };
         if exposure == Exposure::Events
             && let Some(local) = self.partitions.get(partition)
         {
@@ -237,40 +237,40 @@ impl Core {
         }
         match request.operation {
             Operation::Write(ref write) => {
-                step.is_over_budget = false;
-                match self.coordinate_write(step, task, &request.key, write) {
+                turn.is_over_budget = false;
+                match self.coordinate_write(turn, task, &request.key, write) {
                     Ok(()) => {}
-                    Err(_) if step.is_over_budget => self.write_as_job(step, task, request),
-                    Err(failure) => self.fail_or_forward(step, origin, request, failure),
+                    Err(_) if turn.is_over_budget => self.write_as_job(turn, task, request),
+                    Err(failure) => self.fail_or_forward(turn, origin, request, failure),
                 }
             }
-            Operation::Read(_) => self.read_or_fail(step, task, request, None),
-            Operation::Explain => self.coordinate_explain(step, task, request.key, AckLevel::Memory),
-            Operation::ExplainStored => self.coordinate_explain(step, task, request.key, AckLevel::Disk),
-            _ => self.answer_from_own_copy(step, origin, request),
+            Operation::Read(_) => self.read_or_fail(turn, task, request, None),
+            Operation::Explain => self.coordinate_explain(turn, task, request.key, AckLevel::Memory),
+            Operation::ExplainStored => self.coordinate_explain(turn, task, request.key, AckLevel::Disk),
+            _ => self.answer_from_own_copy(turn, origin, request),
         }
     }
 
     /// Answers a request about a whole partition. Forwards it to the next owner if a record is unreadable.
-    fn answer_from_own_copy(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    fn answer_from_own_copy(&mut self, turn: &mut TurnState<'_>, origin: Origin, request: Request) {
         let partition = request.partition;
-        let now_ms = step.now.wall_ms;
+        let now_ms = turn.now.wall_ms;
         let receipt = Receipt::read_by(self.me.node);
         let answer = match request.operation {
             Operation::Scan { from, count_keys, conflicts_only } => self
-                .transact(step, partition, |p, txn| Ok(p.page(txn, from, count_keys, conflicts_only, now_ms)?))
+                .transact(turn, partition, |p, txn| Ok(p.page(txn, from, count_keys, conflicts_only, now_ms)?))
                 .map(|(keys, next)| Answer::Page(keys, next, receipt)),
             Operation::Map { ref job, from, count_keys } => {
-                let env = self.env(step.now);
+                let env = self.env(turn.now);
                 let procedures = Arc::clone(&self.procedures);
-                self.transact(step, partition, |p, txn| p.map_page(txn, (from, count_keys), &job.0, &*procedures, env))
+                self.transact(turn, partition, |p, txn| p.map_page(txn, (from, count_keys), &job.0, &*procedures, env))
                     .map(|(mapped, next)| Answer::Mapped(mapped, next, receipt))
             }
             Operation::Count => {
-                self.transact(step, partition, |p, txn| Ok(Answer::Count(p.count(txn, now_ms)?, receipt)))
+                self.transact(turn, partition, |p, txn| Ok(Answer::Count(p.count(txn, now_ms)?, receipt)))
             }
             Operation::Census { with_ttls } => self
-                .transact(step, partition, |p, txn| Ok(Answer::of_census(p.census(txn, with_ttls, now_ms)?, receipt))),
+                .transact(turn, partition, |p, txn| Ok(Answer::of_census(p.census(txn, with_ttls, now_ms)?, receipt))),
             Operation::Entropy => Ok(Answer::Entropy(self.entropy(partition))),
             Operation::Weigh => Ok(Answer::Weighed(self.partitions.get(partition).and_then(Partition::bytes))),
             Operation::Read(_) | Operation::Write(_) | Operation::Explain | Operation::ExplainStored => {
@@ -280,10 +280,10 @@ impl Core {
         match answer {
             // A page shows keys, so it waits for their writes like a read.
             Ok(page @ (Answer::Page(..) | Answer::Mapped(..))) => {
-                self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(page));
+                self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(page));
             }
-            Ok(answer) => step.out.push(origin.answer(answer)),
-            Err(failure) => self.fail_or_forward(step, origin, request, failure),
+            Ok(answer) => turn.out.push(origin.answer(answer)),
+            Err(failure) => self.fail_or_forward(turn, origin, request, failure),
         }
     }
 
@@ -404,7 +404,7 @@ impl Core {
     }
 
     /// Counts a node's acknowledgement or answer.
-    fn count_response(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, ack_level: AckLevel) {
+    fn count_response(&mut self, turn: &mut TurnState<'_>, node: NodeId, ticket: Ticket, ack_level: AckLevel) {
         let Some(route @ Route { partition, .. }) = self.pending_requests.get(&ticket).map(PendingRequest::route)
         else {
             return;
@@ -422,39 +422,39 @@ impl Core {
             {
                 pending.bootstrap_acks.push((node, ack_level));
             }
-            return self.try_finish(step, ticket);
+            return self.try_finish(turn, ticket);
         }
         let part = self.role_of(node, partition);
         if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             pending.receipt.record(Holder { node, part, medium: ack_level });
         }
-        self.try_finish(step, ticket);
+        self.try_finish(turn, ticket);
     }
 
     /// Records that a node cannot take part.
-    pub(super) fn on_declined(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) {
-        self.promote(step, ticket);
+    pub(super) fn on_declined(&mut self, turn: &mut TurnState<'_>, from: NodeId, ticket: Ticket) {
+        self.promote(turn, ticket);
         if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             if !pending.declined_by.contains(&from) {
                 pending.declined_by.push(from);
             }
-            self.query_remaining(step, ticket);
-            self.try_finish(step, ticket);
+            self.query_remaining(turn, ticket);
+            self.try_finish(turn, ticket);
         }
     }
 
     /// Answers a request once its quorum is reached or has become impossible.
-    fn try_finish(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    fn try_finish(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         self.promote_bootstrap_acks(ticket);
         let Some(pending) = self.pending_requests.get(&ticket) else { return };
         match self.verdict(pending) {
-            QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(step, ticket),
+            QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(turn, ticket),
             QuorumState::Waiting => {}
             QuorumState::Impossible => {
                 if let Some(pending) = self.pending_requests.remove(&ticket)
-                    && let Some(retry) = self.retry_or_fail(step, ticket, pending)
+                    && let Some(retry) = self.retry_or_fail(turn, ticket, pending)
                 {
-                    self.dispatch(step, retry);
+                    self.dispatch(turn, retry);
                 }
             }
             QuorumState::Reached => match self.pending_requests.remove(&ticket) {
@@ -463,11 +463,11 @@ impl Core {
                     let answer = origin.answer(Answer::Written(Written { receipt, ..*written }));
                     match has_session {
                         // State that a session has seen must survive a power loss too.
-                        true => self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer),
-                        false => step.out.push(answer),
+                        true => self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer),
+                        false => turn.out.push(answer),
                     }
                 }
-                Some(pending) => self.finish_read(step, pending),
+                Some(pending) => self.finish_read(turn, pending),
                 None => {}
             },
         }
@@ -493,22 +493,22 @@ impl Core {
     }
 
     /// Re-evaluates pending requests under a new view, so that none waits for its timeout needlessly.
-    pub(super) fn reevaluate_pending(&mut self, step: &mut Step<'_>) {
-        self.rebind_strict_writes(step);
-        self.await_final_answers(step);
+    pub(super) fn reevaluate_pending(&mut self, turn: &mut TurnState<'_>) {
+        self.rebind_strict_writes(turn);
+        self.await_final_answers(turn);
         for ticket in self.pending_requests.keys().copied().collect::<Vec<_>>() {
-            self.query_remaining(step, ticket);
-            self.try_finish(step, ticket);
+            self.query_remaining(turn, ticket);
+            self.try_finish(turn, ticket);
         }
     }
 
     /// Ends a request with the answers received so far.
-    fn finish_without_quorum(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
+    fn finish_without_quorum(&mut self, turn: &mut TurnState<'_>, pending: PendingRequest) {
         let PendingRequest { origin, partition, required_quorum: need, receipt, bootstrap_acks, awaited, .. } = pending;
         let failure = match awaited {
             Awaited::Explain { nodes, mut reports, .. } => {
                 let reports = nodes.into_iter().map(|(node, part)| (node, part, reports.remove(&node))).collect();
-                return step.out.push(origin.answer(Answer::Explained(reports)));
+                return turn.out.push(origin.answer(Answer::Explained(reports)));
             }
             Awaited::Forwarded { to, read, .. } => {
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent: vec![to], may_take_effect: read.is_none() }
@@ -524,7 +524,7 @@ impl Core {
             }
             Awaited::Read(_) => self.no_quorum(partition, need, receipt.all().into_vec(), false),
         };
-        step.out.push(origin.fail(failure));
+        turn.out.push(origin.fail(failure));
     }
 
     fn no_quorum(
@@ -548,22 +548,22 @@ impl Core {
     }
 
     /// Fails or retries the requests that have timed out.
-    pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        self.promote_if_late(step);
+    pub(super) fn expire_requests(&mut self, turn: &mut TurnState<'_>) {
+        self.promote_if_late(turn);
         let until_ms = |pending: &PendingRequest| match pending.awaited {
             Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
             _ => pending.deadline_ms,
         };
-        let timed_out = self.pending_requests.iter().filter(|(_, pending)| until_ms(pending) <= step.now.mono_ms);
+        let timed_out = self.pending_requests.iter().filter(|(_, pending)| until_ms(pending) <= turn.now.mono_ms);
         let mut retries: BTreeMap<Route, Vec<QueuedRequest>> = BTreeMap::new();
         for ticket in timed_out.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.count_waiting_acks(step, ticket);
+            self.count_waiting_acks(turn, ticket);
             match self.pending_requests.remove(&ticket) {
-                Some(pending) if pending.deadline_ms > step.now.mono_ms => {
+                Some(pending) if pending.deadline_ms > turn.now.mono_ms => {
                     let route = pending.route();
-                    retries.entry(route).or_default().extend(self.retry_or_fail(step, ticket, pending));
+                    retries.entry(route).or_default().extend(self.retry_or_fail(turn, ticket, pending));
                 }
-                Some(pending) => self.finish_without_quorum(step, pending),
+                Some(pending) => self.finish_without_quorum(turn, pending),
                 None => {}
             }
         }

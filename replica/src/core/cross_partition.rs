@@ -14,7 +14,7 @@ use crate::context::MAX_RUN_EVENTS;
 use crate::core::checkpoint::take_edits;
 use crate::core::coordinate::CALL_BYTES_PER_RECORD;
 use crate::core::durability::WaitFor;
-use crate::core::{Action, Core, Declined, Executed, Now, RequestId, Step};
+use crate::core::{Action, Core, Declined, Executed, Now, RequestId, TurnState};
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Written};
 use crate::partition::procedure::Procedures;
@@ -358,7 +358,7 @@ impl Core {
         let answer = written.map_or_else(Answer::Failed, |written| Answer::Written(Written { receipt, ..written }));
         let Some(seq) = awaited[0] else { return Crossed::Done { batches, answer: Some(answer) } };
         first.emit_after(
-            &mut Step::new(now, store, &mut Vec::new()),
+            &mut TurnState::new(now, store, &mut Vec::new()),
             WaitFor::OnDisk(seq),
             Action::Answer(call.id, answer),
         );

@@ -1,6 +1,6 @@
 //! Holds answers and acknowledgements back until their batch is as durable as promised.
 
-use crate::core::{Action, Core, Durability, Reservation, Step};
+use crate::core::{Action, Core, Durability, Reservation, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Page, Ticket};
 use crate::operation::OwnerReport;
@@ -33,15 +33,15 @@ pub(super) enum WaitFor {
 }
 
 impl Core {
-    pub(super) fn on_flushed(&mut self, step: &mut Step<'_>, seq: BatchSeq) {
+    pub(super) fn on_flushed(&mut self, turn: &mut TurnState<'_>, seq: BatchSeq) {
         self.flushed_batch = self.flushed_batch.max(seq);
         let later = self.awaiting_flush.split_off(&BatchSeq(seq.0 + 1));
         for deferred in std::mem::replace(&mut self.awaiting_flush, later).into_values().flatten() {
             match deferred {
-                Deferred::Action(action, _) => step.out.push(action),
-                Deferred::OwnWrite { ticket, level, is_applied } => self.on_own_write(step, ticket, level, is_applied),
-                Deferred::Reply(to, about, reply) => self.reply_to_node(to, about, reply, step),
-                Deferred::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
+                Deferred::Action(action, _) => turn.out.push(action),
+                Deferred::OwnWrite { ticket, level, is_applied } => self.on_own_write(turn, ticket, level, is_applied),
+                Deferred::Reply(to, about, reply) => self.reply_to_node(to, about, reply, turn),
+                Deferred::OwnReport(ticket, report) => self.on_inspected(turn, self.me.node, ticket, *report),
             }
         }
     }
@@ -51,27 +51,27 @@ impl Core {
         self.partitions.get(partition).map_or(BatchSeq::default(), |p| p.last_batch)
     }
 
-    pub(super) fn emit_after(&mut self, step: &mut Step<'_>, until: WaitFor, action: Action) {
+    pub(super) fn emit_after(&mut self, turn: &mut TurnState<'_>, until: WaitFor, action: Action) {
         match self.awaited_batch(until) {
             Some(seq) => {
                 let reservation = self.read_budget.reserve_for_action(&action);
                 self.defer(seq, Deferred::Action(action, reservation));
             }
-            None => step.out.push(action),
+            None => turn.out.push(action),
         }
     }
 
     /// Emits an action once the partition's state is on disk. Other nodes prune their logs and drop their copies on the
     /// strength of a clock, so a power loss must not take back what this node has reported.
-    pub(super) fn emit_when_on_disk(&mut self, step: &mut Step<'_>, partition: PartitionId, action: Action) {
-        self.emit_after(step, WaitFor::OnDisk(self.last_batch_of(partition)), action);
+    pub(super) fn emit_when_on_disk(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, action: Action) {
+        self.emit_after(turn, WaitFor::OnDisk(self.last_batch_of(partition)), action);
     }
 
     /// Sends a page once the partition's state is on disk. The receiver's writes may wait for it, so the flush is urgent.
-    pub(super) fn send_page(&mut self, step: &mut Step<'_>, partition: PartitionId, to: NodeId, page: Page) {
+    pub(super) fn send_page(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, to: NodeId, page: Page) {
         let needs = self.partitions.get(partition).map(Partition::own_needs).unwrap_or_default();
         self.request_flush(partition);
-        self.emit_when_on_disk(step, partition, Action::Send(to, page.message(partition, needs)));
+        self.emit_when_on_disk(turn, partition, Action::Send(to, page.message(partition, needs)));
     }
 
     pub(super) fn request_flush(&mut self, partition: PartitionId) {

@@ -1,6 +1,6 @@
 //! The size of a core's data, and the removal of a key to make room.
 
-use crate::core::{Action, Core, Now, Step};
+use crate::core::{Action, Core, Now, TurnState};
 use crate::id::PartitionId;
 use crate::partition::{Evictable, Evicted};
 use crate::store::Store;
@@ -63,12 +63,12 @@ impl Core {
         if self.needs_incarnation || self.jobs.is_busy(partition) || !self.is_replica(partition) || is_partial {
             return Evicted::Nothing;
         }
-        let mut step = Step::new(now, store, out);
+        let mut turn = TurnState::new(now, store, out);
         let env = self.env(now);
-        let removed = self.transact(&mut step, partition, |p, txn| p.evict(txn, key, which, env));
+        let removed = self.transact(&mut turn, partition, |p, txn| p.evict(txn, key, which, env));
         let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
-        self.send_unacknowledged(&mut step, partition, &changes);
-        self.end_turn(&mut step);
+        self.send_unacknowledged(&mut turn, partition, &changes);
+        self.end_turn(&mut turn);
         evicted
     }
 }

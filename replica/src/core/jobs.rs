@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::core::checkpoint::take_edits;
-use crate::core::{Action, Core, Event, Now, Step};
+use crate::core::{Action, Core, Event, Now, TurnState};
 use crate::id::{Actor, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Message;
@@ -22,7 +22,7 @@ use crate::partition::Partition;
 use crate::store::{BatchSeq, Edits, Store, Table, Txn};
 
 /// The continuation of a job. Its last argument says whether the result was committed.
-type Continuation = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
+type Continuation = Box<dyn FnOnce(&mut Core, &mut TurnState<'_>, bool) + Send>;
 
 /// Work on a partition. It returns its continuation and a success flag.
 type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Continuation, bool) + Send>;
@@ -185,19 +185,19 @@ impl Core {
         let Some(local) = self.partitions.get_mut(copy.id) else {
             return JobOutcome { is_committed, waiting };
         };
-        let mut step = Step::new(now, store, out);
-        step.may_start_jobs = false;
+        let mut turn = TurnState::new(now, store, out);
+        turn.may_start_jobs = false;
         if let Some(table) = table.filter(|_| is_committed) {
             let id = copy.id;
             local.replace_with(*copy);
             if self.adopt(table, edits) {
-                let seq = step.number_batch(&mut self.last_batch);
+                let seq = turn.number_batch(&mut self.last_batch);
                 self.partitions.get_mut(id).into_iter().for_each(|local| local.last_batch = seq);
             }
         }
         self.recompute_usage();
-        continuation(self, &mut step, is_committed);
-        self.end_turn(&mut step);
+        continuation(self, &mut turn, is_committed);
+        self.end_turn(&mut turn);
         JobOutcome { is_committed, waiting }
     }
 
@@ -252,8 +252,8 @@ impl Core {
     }
 
     /// Returns the number of records beyond which work on this partition becomes a job, if it may.
-    pub(super) fn record_budget(&self, step: &Step<'_>, partition: PartitionId) -> Option<u64> {
-        self.settings.job_records.filter(|_| step.may_start_jobs && !self.jobs.is_busy(partition))
+    pub(super) fn record_budget(&self, turn: &TurnState<'_>, partition: PartitionId) -> Option<u64> {
+        self.settings.job_records.filter(|_| turn.may_start_jobs && !self.jobs.is_busy(partition))
     }
 
     /// Starts a job. `then` gets the input back, with the outcome of `work`, or with `None` if that was discarded. If
@@ -263,7 +263,7 @@ impl Core {
         partition: PartitionId,
         input: I,
         work: impl FnOnce(&I, &mut Partition, &mut Txn<'_>) -> Result<R, Failure> + Send + 'static,
-        then: impl FnOnce(&mut Core, &mut Step<'_>, I, Option<Result<R, Failure>>) + Send + 'static,
+        then: impl FnOnce(&mut Core, &mut TurnState<'_>, I, Option<Result<R, Failure>>) + Send + 'static,
     ) {
         if !self.has_partition(partition) {
             return;
@@ -273,7 +273,7 @@ impl Core {
         let work: Work = Box::new(move |partition, txn| {
             let outcome = work(&input, partition, txn);
             let is_ok = outcome.is_ok();
-            (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
+            (Box::new(move |core, turn, is_committed| then(core, turn, input, is_committed.then_some(outcome))), is_ok)
         });
         self.jobs.unstarted.push(Job { partition_copy: copy, table, uses_wal: self.output.uses_wal, work });
     }

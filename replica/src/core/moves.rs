@@ -3,7 +3,7 @@
 //! Both steps keep the required copies of every acknowledged write (invariant 10). Both rely on reports of other nodes,
 //! which count only if they were made under the current layouts. (Model: `tests/tests/models/moves.rs`.)
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::partition::{Partition, Peer};
@@ -17,9 +17,9 @@ pub(super) fn bootstraps_without_majority(view: &View, partition: PartitionId) -
 
 impl Core {
     /// Announces that the bootstrap is complete, or drops a partition that this node no longer owns, once that is safe.
-    pub(super) fn try_finish_move(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn try_finish_move(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        self.clear_stale_flags(&view, partition, step.now.mono_ms);
+        self.clear_stale_flags(&view, partition, turn.now.mono_ms);
         let Some(local) = self.partitions.get_mut(partition) else { return };
         let replicas = view.replicas(partition);
         let is_bootstrapped = replicas.filling.contains(&self.me.node) && local.is_bootstrapped(&view);
@@ -29,22 +29,22 @@ impl Core {
         }
         if is_bootstrapped && !local.is_eager() && local.is_whole() {
             // Previous owners drop their copies once they learn of this, so the data must be on disk first.
-            self.emit_when_on_disk(step, partition, Action::Filled(partition, view.placement));
+            self.emit_when_on_disk(turn, partition, Action::Filled(partition, view.placement));
         } else if !replicas.contains(self.me.node) && local.holds_anything() && local.is_handed_off(&view) {
-            self.transact_or_warn(step, partition, |p, txn| p.drop_all(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.drop_all(txn));
             for node in replicas.serving.iter().filter(|node| view.alive.contains(node)) {
-                self.send_clock(step, &view, partition, *node, false);
+                self.send_clock(turn, &view, partition, *node, false);
             }
         }
     }
 
     /// Removes the last records of a partition that this node neither owns nor holds, and announces that it has no copy.
-    pub(super) fn finish_drop(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn finish_drop(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         if self.partitions.get(partition).is_some_and(|local| local.cleanup.may_have_garbage) {
-            self.transact_or_warn(step, partition, |p, txn| p.drop_all(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.drop_all(txn));
         }
         if view.members.nodes.get(&self.me.node).is_some_and(|own| own.filled.contains(partition)) {
-            step.out.push(Action::Dropped(partition));
+            turn.out.push(Action::Dropped(partition));
         }
     }
 }

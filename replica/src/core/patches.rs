@@ -4,7 +4,7 @@
 //! once it has that. Such deltas are never stored, because they might never apply.
 
 use crate::core::replicate::Ack;
-use crate::core::{Core, Step};
+use crate::core::{Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Change;
 use crate::residual::Residual;
@@ -42,43 +42,43 @@ impl Core {
     /// Returns whether a delta's needs are met, and this copy has each value that it patches.
     pub(super) fn can_patch(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         needs: Option<&Residual>,
         changes: &[Change],
     ) -> bool {
-        let can_patch = self.transact_or_warn(step, partition, |local, txn| {
+        let can_patch = self.transact_or_warn(turn, partition, |local, txn| {
             let must_hold = needs.zip(changes.first()).is_some_and(|(needs, first)| local.must_hold(needs, &first.dot));
             Ok(!must_hold && local.has_patched_values(txn, changes))
         });
         can_patch == Some(true)
     }
 
-    pub(super) fn defer_patch(&mut self, step: &mut Step<'_>, partition: PartitionId, deferred: DeferredPatch) {
+    pub(super) fn defer_patch(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, deferred: DeferredPatch) {
         if !self.is_replica(partition) {
-            return self.refuse_delta(step, partition, deferred.ack);
+            return self.refuse_delta(turn, partition, deferred.ack);
         }
         let from = deferred.from;
         let queue = self.deferred_patches.entry(partition).or_default();
         queue.push_back(deferred);
         let is_full = queue.len() > MAX_DEFERRED;
         if let Some(oldest) = queue.pop_front_if(|_| is_full) {
-            self.refuse_delta(step, partition, oldest.ack);
+            self.refuse_delta(turn, partition, oldest.ack);
         }
         if self.partitions.get(partition).is_some_and(|local| local.can_pull()) {
-            self.pull(step, partition, from);
+            self.pull(turn, partition, from);
         }
     }
 
     /// Applies or acknowledges the deferred deltas in order, as far as it can. Those that nobody waits for any more are left to anti-entropy.
-    pub(super) fn resume_patches(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn resume_patches(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(mut queue) = self.deferred_patches.remove(&partition) else { return };
         while !self.jobs.is_busy(partition)
             && let Some(next) = queue.pop_front()
         {
-            if self.can_patch(step, partition, next.needs.as_ref(), &next.changes) {
-                self.accept_delta(step, partition, (next.from, next.ack), next.needs, next.changes);
-            } else if step.now.mono_ms < next.arrived_ms.saturating_add(self.settings.timeout_ms) {
+            if self.can_patch(turn, partition, next.needs.as_ref(), &next.changes) {
+                self.accept_delta(turn, partition, (next.from, next.ack), next.needs, next.changes);
+            } else if turn.now.mono_ms < next.arrived_ms.saturating_add(self.settings.timeout_ms) {
                 queue.push_front(next);
                 break;
             }

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::{Action, Core, Step, TICKS_PER_ROUND};
+use crate::core::{Action, Core, TICKS_PER_ROUND, TurnState};
 use crate::error::StoreError;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::{Replicas, View};
@@ -21,7 +21,7 @@ use crate::store::Txn;
 
 impl Core {
     /// Updates the previous owners after a view change.
-    pub(super) fn update_previous_owners(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
+    pub(super) fn update_previous_owners(&mut self, turn: &mut TurnState<'_>, before: Option<&View>, view: &View) {
         let members: BTreeSet<NodeId> = view.members.current().map(|(node, _)| *node).collect();
         let is_another_member = |node: &NodeId| *node != view.me && members.contains(node);
         self.previous_owners.retain(is_another_member);
@@ -39,7 +39,7 @@ impl Core {
                 self.partitions_to_sync.insert(partition);
             }
             if has_changed || (is_new_placement && are.all().count() < members.len()) {
-                self.store_previous_owners(step, partition);
+                self.store_previous_owners(turn, partition);
             }
         }
     }
@@ -54,7 +54,7 @@ impl Core {
     ///
     /// Reachable previous owners report to a replica directly, so it asks only about the rest. A non-replica needs the
     /// list only in case it coordinates, and does not keep asking about dead nodes.
-    pub(super) fn query_previous_owners(&self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn query_previous_owners(&self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let is_wanted = |node: &NodeId| view.alive.contains(node) != self.is_replica(partition);
         if !self.unconfirmed_previous_owners(view, partition).iter().any(is_wanted) {
             return;
@@ -62,40 +62,46 @@ impl Core {
         let round = (self.tick_count / TICKS_PER_ROUND) as usize;
         for (at, node) in view.alive.iter().enumerate().filter(|(_, node)| **node != self.me.node) {
             if view.replicas(partition).contains(*node) || at == round % view.alive.len() {
-                step.out.push(Action::Send(*node, Message::WhoMayOwn(partition)));
+                turn.out.push(Action::Send(*node, Message::WhoMayOwn(partition)));
             }
         }
     }
 
-    pub(super) fn on_who_may_own(&self, step: &mut Step<'_>, from: NodeId, partition: PartitionId) {
+    pub(super) fn on_who_may_own(&self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId) {
         let Some(view) = self.view.as_ref().filter(|_| self.has_partition(partition)) else { return };
         let nodes = view.replicas(partition).all().chain(self.previous_owners.of(partition).iter().copied());
-        step.out.push(Action::Send(from, Message::MayOwn(partition, view.placement, nodes.collect())));
+        turn.out.push(Action::Send(from, Message::MayOwn(partition, view.placement, nodes.collect())));
     }
 
-    pub(super) fn on_may_own(&mut self, step: &mut Step<'_>, partition: PartitionId, placement: u64, nodes: &[NodeId]) {
+    pub(super) fn on_may_own(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        placement: u64,
+        nodes: &[NodeId],
+    ) {
         let Some(view) = self.view.as_ref().filter(|view| view.placement == placement) else { return };
         for node in self.unconfirmed_previous_owners(view, partition).into_iter().filter(|node| !nodes.contains(node)) {
-            self.drop_previous_owner(step, partition, node);
+            self.drop_previous_owner(turn, partition, node);
         }
     }
 
     /// Records that a node no longer considers itself an owner, so that writes stop waiting for it.
-    pub(super) fn drop_previous_owner(&mut self, step: &mut Step<'_>, partition: PartitionId, node: NodeId) {
+    pub(super) fn drop_previous_owner(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, node: NodeId) {
         if self.previous_owners.remove(partition, node) {
-            self.store_previous_owners(step, partition);
-            self.reevaluate_writes(step, partition);
+            self.store_previous_owners(turn, partition);
+            self.reevaluate_writes(turn, partition);
         }
     }
 
     /// Stores a partition's previous owners. No answer waits for this write.
-    fn store_previous_owners(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn store_previous_owners(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(view) = &self.view else { return };
         let encoded = record::encode(&(self.previous_owners.of(partition), view.placement));
-        let mut txn = Txn::new(step.store, &self.table);
+        let mut txn = Txn::new(turn.store, &self.table);
         txn.put(&record::previous_owners(partition), &encoded);
         self.output.note_commit(partition, true, txn.commit());
-        step.number_batch(&mut self.last_batch);
+        turn.number_batch(&mut self.last_batch);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::core::durability::{Deferred, WaitFor};
 use crate::core::patches::DeferredPatch;
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Delivery, Message, Ticket};
 use crate::operation::{Failure, Read};
@@ -26,7 +26,7 @@ impl Core {
     /// Handles a delta. One from an earlier release has no `needs`.
     pub(super) fn on_delta(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, partition): (NodeId, PartitionId),
         delivery: Delivery,
         needs: Option<Residual>,
@@ -36,31 +36,31 @@ impl Core {
             Delivery::Acknowledge(ticket, level) => Ack { to: from, ticket, level },
             Delivery::AcknowledgeTo(to, ticket, level) => Ack { to, ticket, level },
             Delivery::Written(ticket, level, written) => {
-                self.on_written(step, from, (ticket, partition), written);
+                self.on_written(turn, from, (ticket, partition), written);
                 Ack { to: self.me.node, ticket, level }
             }
             Delivery::Relay(rest) => {
-                self.send_to_replicas(step, partition, (needs.as_ref(), &changes), |node| rest.contains(node));
+                self.send_to_replicas(turn, partition, (needs.as_ref(), &changes), |node| rest.contains(node));
                 Ack { to: from, ticket: Ticket::NOBODY, level: AckLevel::Memory }
             }
         };
-        self.accept_delta(step, partition, (from, ack), needs, changes);
+        self.accept_delta(turn, partition, (from, ack), needs, changes);
     }
 
     /// Applies or holds a delta, and acknowledges it once it is applied.
     pub(super) fn accept_delta(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         (from, ack): (NodeId, Ack),
         needs: Option<Residual>,
         changes: Vec<Change>,
     ) {
-        if changes.iter().any(Change::is_patch) && !self.can_patch(step, partition, needs.as_ref(), &changes) {
+        if changes.iter().any(Change::is_patch) && !self.can_patch(turn, partition, needs.as_ref(), &changes) {
             return self.defer_patch(
-                step,
+                turn,
                 partition,
-                DeferredPatch { from, ack, needs, changes, arrived_ms: step.now.mono_ms },
+                DeferredPatch { from, ack, needs, changes, arrived_ms: turn.now.mono_ms },
             );
         }
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
@@ -75,54 +75,60 @@ impl Core {
         let hint_bytes = if self.is_replica(partition) { 0 } else { estimated_bytes(&changes) };
         if hint_bytes > 0 && hint_bytes > self.free_hint_bytes() {
             self.refused_hint_count += 1;
-            return self.refuse_delta(step, partition, ack);
+            return self.refuse_delta(turn, partition, ack);
         }
         for entry in changes.iter().filter_map(|change| change.entry.as_ref()) {
-            self.observe_writer_hlc(step, from, entry.at);
+            self.observe_writer_hlc(turn, from, entry.at);
         }
         if self.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.zone_lag_samples.record_delta(&changes);
         }
-        if unmet_needs.is_some_and(|needs| self.hold_delta(step, partition, (from, ack), (needs, &changes))) {
+        if unmet_needs.is_some_and(|needs| self.hold_delta(turn, partition, (from, ack), (needs, &changes))) {
             return;
         }
-        let budget = self.record_budget(step, partition).filter(|_| hint_bytes == 0);
-        let applied = self.transact_within(step, partition, budget, |p, txn| {
+        let budget = self.record_budget(turn, partition).filter(|_| hint_bytes == 0);
+        let applied = self.transact_within(turn, partition, budget, |p, txn| {
             if hint_bytes > 0 && changes.iter().any(|change| !p.clock().contains(&change.dot)) {
                 p.add_hint_bytes(hint_bytes);
             }
             txn.check_budget(changes.len() as u64)?;
             Ok(p.apply_ordered(txn, needs.as_deref(), &changes)?)
         });
-        let acknowledge = move |core: &mut Core, step: &mut Step<'_>, applied: Result<Merged, Failure>| match applied {
-            Ok(joined) => {
-                core.report_merges(step, from, joined);
-                core.acknowledge_write(step, partition, ack);
-            }
-            Err(Failure::Store(error)) => step.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
-            Err(_) => {}
-        };
-        if applied.is_ok() || !step.is_over_budget {
-            acknowledge(self, step, applied);
-            return self.apply_waiting(step, partition);
+        let acknowledge =
+            move |core: &mut Core, turn: &mut TurnState<'_>, applied: Result<Merged, Failure>| match applied {
+                Ok(joined) => {
+                    core.report_merges(turn, from, joined);
+                    core.acknowledge_write(turn, partition, ack);
+                }
+                Err(Failure::Store(error)) => turn.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
+                Err(_) => {}
+            };
+        if applied.is_ok() || !turn.is_over_budget {
+            acknowledge(self, turn, applied);
+            return self.apply_waiting(turn, partition);
         }
         // A discarded delta is lost like any message: anti-entropy brings its events.
         self.start_job(
             partition,
             (),
             move |(), p, txn| Ok(p.apply_ordered(txn, needs.as_deref(), &changes)?),
-            move |core, step, (), taken| {
-                taken.into_iter().for_each(|taken| acknowledge(core, step, taken));
+            move |core, turn, (), taken| {
+                taken.into_iter().for_each(|taken| acknowledge(core, turn, taken));
                 core.waiting.mark_ready(partition);
             },
         );
     }
 
-    pub(super) fn refuse_delta(&mut self, step: &mut Step<'_>, partition: PartitionId, Ack { to, ticket, .. }: Ack) {
+    pub(super) fn refuse_delta(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        Ack { to, ticket, .. }: Ack,
+    ) {
         match to {
             _ if ticket == Ticket::NOBODY => {}
-            to if to == self.me.node => self.on_declined(step, to, ticket),
-            to => step.out.push(Action::Send(to, Message::DeltaRefused(ticket, partition))),
+            to if to == self.me.node => self.on_declined(turn, to, ticket),
+            to => turn.out.push(Action::Send(to, Message::DeltaRefused(ticket, partition))),
         }
     }
 
@@ -132,17 +138,17 @@ impl Core {
     }
 
     /// Sends new events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
-    pub(super) fn send_unacknowledged(&mut self, step: &mut Step<'_>, partition: PartitionId, changes: &[Change]) {
+    pub(super) fn send_unacknowledged(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, changes: &[Change]) {
         if !changes.is_empty() {
-            self.bundles.send_before(partition, step.out);
+            self.bundles.send_before(partition, turn.out);
             let needs = self.take_delta_needs(partition);
-            self.send_to_replicas(step, partition, (Some(&needs), changes), |_| true);
+            self.send_to_replicas(turn, partition, (Some(&needs), changes), |_| true);
         }
     }
 
     fn send_to_replicas(
         &self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         (needs, changes): (Option<&Residual>, &[Change]),
         is_recipient: impl Fn(&NodeId) -> bool,
@@ -150,22 +156,22 @@ impl Core {
         let replicas = self.view.iter().flat_map(|view| view.replicas(partition).all());
         for node in replicas.filter(|node| *node != self.me.node && is_recipient(node)) {
             let delta = Delivery::UNACKNOWLEDGED.message(partition, needs.cloned(), changes.to_vec());
-            step.out.push(Action::Send(node, delta));
+            turn.out.push(Action::Send(node, delta));
         }
     }
 
     /// Acknowledges a write that is applied here to the counting node.
-    pub(super) fn acknowledge_write(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack) {
-        self.acknowledge(step, partition, ack, true);
+    pub(super) fn acknowledge_write(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, ack: Ack) {
+        self.acknowledge(turn, partition, ack, true);
     }
 
     /// Reports a write that is held here to the counting node.
-    pub(super) fn report_waiting(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack) {
-        self.acknowledge(step, partition, ack, false);
+    pub(super) fn report_waiting(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, ack: Ack) {
+        self.acknowledge(turn, partition, ack, false);
     }
 
     /// Tells the counting node of a write, once the partition's last batch is durable enough.
-    fn acknowledge(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack, is_applied: bool) {
+    fn acknowledge(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, ack: Ack, is_applied: bool) {
         let Ack { to, ticket, level } = ack;
         if ticket == Ticket::NOBODY {
             return;
@@ -177,25 +183,25 @@ impl Core {
                 true => Message::HeldUnder(ticket, partition, level, self.view.as_ref().map_or(0, |it| it.placement)),
                 false => Message::DeltaWaiting(ticket, partition, level),
             };
-            self.emit_after(step, until, Action::Send(to, ack));
+            self.emit_after(turn, until, Action::Send(to, ack));
         } else if let Some(seq) = self.awaited_batch(until) {
             self.defer(seq, Deferred::OwnWrite { ticket, level, is_applied });
         } else {
-            self.on_own_write(step, ticket, level, is_applied);
+            self.on_own_write(turn, ticket, level, is_applied);
         }
     }
 
-    pub(super) fn on_own_write(&mut self, step: &mut Step<'_>, ticket: Ticket, level: AckLevel, is_applied: bool) {
+    pub(super) fn on_own_write(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, level: AckLevel, is_applied: bool) {
         match is_applied {
-            true => self.on_write_ack(step, self.me.node, ticket, level, None),
-            false => self.on_delta_waiting(step, self.me.node, ticket, level),
+            true => self.on_write_ack(turn, self.me.node, ticket, level, None),
+            false => self.on_delta_waiting(turn, self.me.node, ticket, level),
         }
     }
 
     #[expect(clippy::too_many_arguments, reason = "the fields of the message")]
     pub(super) fn on_fetch(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         ticket: Ticket,
         partition: PartitionId,
@@ -208,7 +214,7 @@ impl Core {
         let counts = serves && self.can_be_read_now(partition);
         // A stand-in or bootstrapping node reports what it has, but never that a key is absent.
         let can_reply = counts || !serves;
-        let fetched = self.transact_or_warn(step, partition, |p, txn| {
+        let fetched = self.transact_or_warn(turn, partition, |p, txn| {
             if !can_reply {
                 return Ok(None);
             }
@@ -231,23 +237,23 @@ impl Core {
             Some(None) => Message::FetchedSame(ticket, partition),
             Some(Some(view)) => Message::FetchedState(ticket, partition, Box::new(view.state), view.clock),
         };
-        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), Action::Send(from, reply));
+        self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), Action::Send(from, reply));
     }
 
     pub(super) fn on_inspect(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, ticket): (NodeId, Ticket),
         partition: PartitionId,
         key: &[u8],
         ack_level: AckLevel,
     ) {
-        if let Some(report) = self.transact_or_warn(step, partition, |p, txn| p.explain(txn, key)) {
+        if let Some(report) = self.transact_or_warn(turn, partition, |p, txn| p.explain(txn, key)) {
             let report = Box::new(self.report_at_level(report, ack_level));
             let reply = Action::Send(from, Message::Inspected(ticket, partition, report));
             match ack_level {
-                AckLevel::Memory => step.out.push(reply),
-                AckLevel::Disk => self.emit_when_on_disk(step, partition, reply),
+                AckLevel::Memory => turn.out.push(reply),
+                AckLevel::Disk => self.emit_when_on_disk(turn, partition, reply),
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Makes the partitions store what their writes remove, while the other nodes could move keys without this one.
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 
 impl Core {
@@ -40,16 +40,16 @@ impl Core {
     }
 
     /// Stores the removals from before the node noticed that it was cut off.
-    pub(super) fn store_retractions(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn store_retractions(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let is_due = self.partitions.get(partition).is_some_and(|local| local.has_unstored_retractions());
         if !is_due || self.needs_incarnation || self.jobs.is_busy(partition) {
             return;
         }
-        let env = self.env(step.now);
-        match self.transact(step, partition, |local, txn| local.store_retractions(txn, env)) {
-            Ok(changes) => self.send_unacknowledged(step, partition, &changes),
+        let env = self.env(turn.now);
+        match self.transact(turn, partition, |local, txn| local.store_retractions(txn, env)) {
+            Ok(changes) => self.send_unacknowledged(turn, partition, &changes),
             Err(why) => {
-                step.out.push(Action::Alarm(format!("partition {partition}: cannot store its retractions: {why:?}")))
+                turn.out.push(Action::Alarm(format!("partition {partition}: cannot store its retractions: {why:?}")))
             }
         }
     }

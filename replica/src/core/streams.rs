@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use crate::core::in_flight::RepairRequest;
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Cursor, Message, Page};
 
@@ -60,38 +60,44 @@ impl Core {
         std::mem::take(&mut self.outbound_streams.has_sent_range)
     }
 
-    pub(super) fn on_stream(&mut self, step: &mut Step<'_>, to: NodeId, partition: PartitionId, after: Option<Cursor>) {
-        if self.repairs_in_flight.is_in_flight(to, partition, &RepairRequest::Range(after.clone()), step.now.mono_ms) {
+    pub(super) fn on_stream(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        to: NodeId,
+        partition: PartitionId,
+        after: Option<Cursor>,
+    ) {
+        if self.repairs_in_flight.is_in_flight(to, partition, &RepairRequest::Range(after.clone()), turn.now.mono_ms) {
             return;
         }
         self.outbound_streams.enqueue(RangeRequest { requester: to, partition, after });
-        self.send_streams(step);
+        self.send_streams(turn);
     }
 
     /// Sends the ranges that the rate limit allows.
-    pub(super) fn send_streams(&mut self, step: &mut Step<'_>) {
-        let now_us = step.now.mono_ms * 1_000;
+    pub(super) fn send_streams(&mut self, turn: &mut TurnState<'_>) {
+        let now_us = turn.now.mono_ms * 1_000;
         while self.outbound_streams.next_send_us <= now_us
             && let Some(RangeRequest { requester: to, partition, after }) = self.outbound_streams.next()
         {
             let max_bytes =
                 (self.settings.stream_bytes_per_s / (1_000_000 / MAX_RANGE_DELAY_US)).try_into().unwrap_or(usize::MAX);
-            let receiver = (self.receiver(step, to), max_bytes);
-            let streamed = self.transact_or_warn(step, partition, |p, txn| p.stream_range(txn, receiver, after));
+            let receiver = (self.receiver(turn, to), max_bytes);
+            let streamed = self.transact_or_warn(turn, partition, |p, txn| p.stream_range(txn, receiver, after));
             let Some((range, bytes)) = streamed else {
                 // The scrub finds the damage and starts its repair.
                 self.start_scrub();
-                step.out.push(Action::Send(to, Message::Unreadable(partition)));
+                turn.out.push(Action::Send(to, Message::Unreadable(partition)));
                 continue;
             };
             let request = RepairRequest::Range(range.after.clone());
-            self.repairs_in_flight.record(to, partition, request, step.now.mono_ms);
+            self.repairs_in_flight.record(to, partition, request, turn.now.mono_ms);
             self.outbound_streams.has_sent_range = true;
             let took_us = (bytes as u64).saturating_mul(1_000_000) / self.settings.stream_bytes_per_s.max(1);
             let took_us = took_us.min(MAX_RANGE_DELAY_US);
             self.outbound_streams.next_send_us =
                 self.outbound_streams.next_send_us.max(now_us.saturating_sub(1_000)) + took_us;
-            self.send_page(step, partition, to, Page::Range(Box::new(range)));
+            self.send_page(turn, partition, to, Page::Range(Box::new(range)));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::Caller;
 use crate::core::durability::WaitFor;
-use crate::core::{Action, Core, Event, Now, Step};
+use crate::core::{Action, Core, Event, Now, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Message;
 use crate::operation::{Exposure, Failure, Request, RequestId};
@@ -16,7 +16,7 @@ use crate::store::{BatchSeq, Store, Txn};
 /// A turn in progress. It ends when it is dropped: its batch is complete then, and its actions may be performed.
 pub struct Turn<'t> {
     core: &'t mut Core,
-    step: Step<'t>,
+    state: TurnState<'t>,
 }
 
 /// The outcome of work that a core has executed at once.
@@ -45,7 +45,7 @@ impl Core {
     /// Begins a turn, whose actions are appended to `out`.
     #[inline]
     pub fn turn<'t>(&'t mut self, now: Now, store: &'t dyn Store, out: &'t mut Vec<Action>) -> Turn<'t> {
-        Turn { core: self, step: Step::new(now, store, out) }
+        Turn { core: self, state: TurnState::new(now, store, out) }
     }
 
     /// Returns the batch that must be flushed before the result of [executed](Turn::execute) work may be shown, if any.
@@ -69,30 +69,30 @@ impl Core {
 impl Turn<'_> {
     /// Handles an event.
     pub fn handle(&mut self, event: Event) {
-        self.core.on_event(&mut self.step, event);
+        self.core.on_event(&mut self.state, event);
     }
 
     /// Makes the core send [bundles](crate::Bundle) to these nodes, which must have
     /// [`Capabilities::BUNDLES`](crate::Capabilities::BUNDLES). Requests take a faster path in partitions whose other
     /// reachable owners are all among them. The shell must then call [`Core::send_bundles`].
     pub fn use_bundles(&mut self, readers: &BTreeSet<NodeId>) {
-        self.core.set_bundle_readers(&mut self.step, readers);
+        self.core.set_bundle_readers(&mut self.state, readers);
     }
 
     /// Starts a client's request, as [`Event::Client`] does. A write, or a read of one cell, may end with a
     /// [brief](Core::take_briefs) instead of an answer.
     #[inline]
     pub fn submit(&mut self, id: RequestId, request: Box<Request>) {
-        let Self { core, step } = self;
-        core.note_time(step.now);
+        let Self { core, state } = self;
+        core.note_time(state.now);
         let started = match core.plan_fast(&request) {
-            Some(plan) => core.start_fast(step, Caller::Brief(id), plan, request),
+            Some(plan) => core.start_fast(state, Caller::Brief(id), plan, request),
             None => Err(request),
         };
         if let Err(request) = started {
-            let (first_action_index, partition) = (step.out.len(), request.partition);
-            core.on_client(step, id, *request);
-            core.end_event(step, Some(partition), first_action_index);
+            let (first_action_index, partition) = (state.out.len(), request.partition);
+            core.on_client(state, id, *request);
+            core.end_event(state, Some(partition), first_action_index);
         }
     }
 
@@ -108,11 +108,11 @@ impl Turn<'_> {
         waited_ms: u64,
         admits: &mut dyn FnMut(PartitionId, &[u8], bool) -> bool,
     ) -> Option<Message> {
-        let Self { core, step } = self;
-        let first_action_index = step.out.len();
-        core.note_time(step.now);
-        let message = core.receive_items(step, (from, items), waited_ms, admits);
-        core.end_event(step, None, first_action_index);
+        let Self { core, state } = self;
+        let first_action_index = state.out.len();
+        core.note_time(state.now);
+        let message = core.receive_items(state, (from, items), waited_ms, admits);
+        core.end_event(state, None, first_action_index);
         message
     }
 
@@ -128,7 +128,7 @@ impl Turn<'_> {
         exposure: Exposure,
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
     ) -> Result<Executed<R>, Declined> {
-        let Self { core, step } = self;
+        let Self { core, state } = self;
         // Only a request can start a new incarnation when the dots run out.
         let has_dots = |local: &Partition| local.minted() < MAX_RUN_EVENTS / 2;
         if !core.executes_at_once()
@@ -138,7 +138,7 @@ impl Turn<'_> {
         {
             return Err(Declined::NeedsRequest);
         }
-        let mut pending = PendingWrite::with_notes(core.env(step.now), core.procedures.is_watched());
+        let mut pending = PendingWrite::with_notes(core.env(state.now), core.procedures.is_watched());
         pending.set_direct();
         let execute = |local: &mut Partition, txn: &mut Txn<'_>| {
             if exposure == Exposure::Events {
@@ -150,9 +150,9 @@ impl Turn<'_> {
             }
             executed
         };
-        match core.transact_within(step, partition, core.settings.job_records, execute) {
+        match core.transact_within(state, partition, core.settings.job_records, execute) {
             Ok(result) => Ok(Executed { result, last_event: pending.last_event }),
-            Err(_) if step.is_over_budget => Err(Declined::NeedsRequest),
+            Err(_) if state.is_over_budget => Err(Declined::NeedsRequest),
             Err(failure) => Err(Declined::Failed(failure)),
         }
     }
@@ -161,6 +161,6 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.core.end_turn(&mut self.step);
+        self.core.end_turn(&mut self.state);
     }
 }

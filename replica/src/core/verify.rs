@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
@@ -40,11 +40,11 @@ impl ScrubProgress {
 
 impl Core {
     /// Continues the scrub within the budget of one tick.
-    pub(super) fn scrub(&mut self, step: &mut Step<'_>) {
-        let now_ms = step.now.mono_ms;
+    pub(super) fn scrub(&mut self, turn: &mut TurnState<'_>) {
+        let now_ms = turn.now.mono_ms;
         let mut budget_bytes = (self.settings.scrub_bytes_per_s / 10).max(1) as usize;
         if self.scrub.paused_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
-            return self.scrub_unread(step, budget_bytes);
+            return self.scrub_unread(turn, budget_bytes);
         }
         if self.scrub.paused_until_ms.is_some() {
             self.scrub = ScrubProgress::default();
@@ -52,7 +52,7 @@ impl Core {
         while budget_bytes > 0 && self.scrub.next_partition < PARTITIONS {
             let partition =
                 PartitionId::new(self.scrub.next_partition).filter(|partition| self.has_partition(*partition));
-            let is_done = partition.is_none_or(|partition| self.scrub_one(step, partition, &mut budget_bytes));
+            let is_done = partition.is_none_or(|partition| self.scrub_one(turn, partition, &mut budget_bytes));
             self.scrub.next_partition += u16::from(is_done);
         }
         if self.scrub.next_partition == PARTITIONS {
@@ -61,7 +61,7 @@ impl Core {
     }
 
     /// Scrubs partitions acquired since the last scrub. Until then their size and checksums are unknown.
-    fn scrub_unread(&mut self, step: &mut Step<'_>, mut budget_bytes: usize) {
+    fn scrub_unread(&mut self, turn: &mut TurnState<'_>, mut budget_bytes: usize) {
         let is_unread = |local: &Partition| {
             let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
             !is_known && local.is_whole() && self.is_replica(local.id)
@@ -69,7 +69,7 @@ impl Core {
         let unread = self.partitions.iter().filter(|local| is_unread(local)).map(|local| local.id);
         for partition in unread.collect::<Vec<_>>() {
             while budget_bytes > 0 {
-                if self.scrub_one(step, partition, &mut budget_bytes) {
+                if self.scrub_one(turn, partition, &mut budget_bytes) {
                     let is_read = self.partitions.get(partition).is_none_or(|it| it.bytes().is_some());
                     if !is_read {
                         self.scrub.unreadable_partitions.insert(partition);
@@ -81,13 +81,13 @@ impl Core {
     }
 
     /// Continues the scrub of one partition, and returns whether it is done.
-    fn scrub_one(&mut self, step: &mut Step<'_>, partition: PartitionId, budget_bytes: &mut usize) -> bool {
+    fn scrub_one(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, budget_bytes: &mut usize) -> bool {
         if self.jobs.is_busy(partition) {
             *budget_bytes = 0;
             return false;
         }
-        let max_cells = self.record_budget(step, partition).unwrap_or(u64::MAX);
-        let Some(found) = self.transact_or_warn(step, partition, |p, txn| p.scrub(txn, *budget_bytes, max_cells))
+        let max_cells = self.record_budget(turn, partition).unwrap_or(u64::MAX);
+        let Some(found) = self.transact_or_warn(turn, partition, |p, txn| p.scrub(txn, *budget_bytes, max_cells))
         else {
             return true; // unreadable, and already reported
         };
@@ -97,11 +97,11 @@ impl Core {
                 partition,
                 (),
                 |(), p, txn| Ok(p.scrub_next_key(txn)?),
-                move |core, step, (), found| match found {
-                    Some(Ok(found)) => core.report_scrub(step, partition, &found),
+                move |core, turn, (), found| match found {
+                    Some(Ok(found)) => core.report_scrub(turn, partition, &found),
                     // The job would fail again, so go on as after any unreadable partition.
                     Some(Err(why)) => {
-                        step.out.push(Action::Alarm(format!("partition {partition}: {why:?}")));
+                        turn.out.push(Action::Alarm(format!("partition {partition}: {why:?}")));
                         core.scrub.unreadable_partitions.insert(partition);
                         core.scrub.next_partition += u16::from(core.scrub.next_partition == partition.number());
                     }
@@ -109,15 +109,15 @@ impl Core {
                 },
             );
         }
-        self.report_scrub(step, partition, &found);
+        self.report_scrub(turn, partition, &found);
         found.is_done
     }
 
-    fn report_scrub(&mut self, step: &mut Step<'_>, partition: PartitionId, found: &ScrubReport) {
+    fn report_scrub(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, found: &ScrubReport) {
         if found.is_first_pass || !found.damage.is_empty() {
-            self.request_verification(step, partition);
+            self.request_verification(turn, partition);
         }
-        step.out.extend(found.damage.iter().map(|damage| Action::Alarm(format!("partition {partition}: {damage}"))));
+        turn.out.extend(found.damage.iter().map(|damage| Action::Alarm(format!("partition {partition}: {damage}"))));
     }
 
     /// Begins a scrub now, if none is under way.
@@ -129,23 +129,23 @@ impl Core {
 
     /// Triggers a new comparison after damage was found, or may have occurred while the node was down. Notifies the
     /// coordinator, unless that is this node.
-    fn request_verification(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn request_verification(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         let Some(local) = self.partitions.get_mut(partition) else { return };
         match (view.coordinator(partition), local.tree().map(HashTree::root)) {
             (Some(to), Some(root)) if to != self.me.node => {
                 let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, NO_TICKET) };
-                step.out.push(Action::Send(to, Message::Verify(partition, Box::new(comparison))));
+                turn.out.push(Action::Send(to, Message::Verify(partition, Box::new(comparison))));
             }
             _ => view.replicas(partition).serving.iter().for_each(|node| local.forget_comparison(*node)),
         }
     }
 
     /// Asks the other owners for their checksums, if this node is the coordinator and all clocks are equal.
-    pub(super) fn verify(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn verify(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let local = self.partitions.get(partition);
         if local.is_some_and(|local| !local.damage.unreadable_paths.is_empty() && local.agrees_with_any()) {
-            self.transact_or_warn(step, partition, |p, txn| p.drop_damaged(txn));
+            self.transact_or_warn(turn, partition, |p, txn| p.drop_damaged(txn));
         }
         if !self.may_verify(partition) {
             return;
@@ -155,9 +155,9 @@ impl Core {
         for node in view.replicas(partition).serving.iter().filter(|node| **node != me && view.alive.contains(node)) {
             let ticket = self.new_ticket();
             let Some(local) = self.partitions.get_mut(partition) else { return };
-            if let Some(root) = local.start_verifying(*node, step.now.mono_ms, self.settings.verify_every_ms, ticket) {
+            if let Some(root) = local.start_verifying(*node, turn.now.mono_ms, self.settings.verify_every_ms, ticket) {
                 let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, ticket) };
-                step.out.push(Action::Send(*node, Message::Verify(partition, Box::new(comparison))));
+                turn.out.push(Action::Send(*node, Message::Verify(partition, Box::new(comparison))));
             }
         }
     }
@@ -184,7 +184,7 @@ impl Core {
 
     pub(super) fn on_verify(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         comparison: Comparison,
@@ -220,23 +220,23 @@ impl Core {
             }
             Compared::Leaves(nodes) => {
                 let leaves = differing_leaves(local, &nodes);
-                let digests = self.transact_or_warn(step, partition, |p, txn| {
+                let digests = self.transact_or_warn(turn, partition, |p, txn| {
                     leaves.into_iter().map(|leaf| Ok((leaf, digest_list(p.digests_of(txn, leaf.into())?)))).collect()
                 });
                 digests.map(Compared::Digests)
             }
-            Compared::Digests(leaves) => return self.on_digests(step, from, partition, leaves),
+            Compared::Digests(leaves) => return self.on_digests(turn, from, partition, leaves),
             Compared::Want(keys) => {
                 let limit = self.settings.answer_bytes;
-                let states = self.transact_or_warn(step, partition, |p, txn| read_whole_keys(p, txn, &keys, limit));
+                let states = self.transact_or_warn(turn, partition, |p, txn| read_whole_keys(p, txn, &keys, limit));
                 states.map(Compared::States)
             }
-            Compared::States(states) => return self.repair_keys(step, from, partition, states),
+            Compared::States(states) => return self.repair_keys(turn, from, partition, states),
         };
         if let Some(what) = reply {
             let Some(local) = self.partitions.get_mut(partition) else { return };
             let comparison = Comparison { clock: local.clock().clone(), what };
-            step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
+            turn.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         }
     }
 
@@ -244,7 +244,7 @@ impl Core {
     /// it lacks.
     fn on_digests(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         mut leaves: Vec<(u16, Vec<(ByteString, u64)>)>,
@@ -254,7 +254,7 @@ impl Core {
             return;
         }
         leaves.truncate(ITEMS_PER_STEP);
-        let own = self.transact_or_warn(step, partition, |p, txn| {
+        let own = self.transact_or_warn(turn, partition, |p, txn| {
             leaves.iter().map(|(leaf, _)| p.digests_of(txn, (*leaf).into())).collect::<Result<Vec<_>, StoreError>>()
         });
         let (mut wanted, mut absent) = (Vec::new(), Vec::new());
@@ -269,7 +269,7 @@ impl Core {
         if !wanted.is_empty() {
             let Some(local) = self.partitions.get(partition) else { return };
             let comparison = Comparison { clock: local.clock().clone(), what: Compared::Want(wanted) };
-            step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
+            turn.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         } else if !absent.is_empty() {
             let empty_state = |key: Vec<u8>| KeyState {
                 key: ByteString(key),
@@ -279,17 +279,17 @@ impl Core {
                 events: Vec::new(),
             };
             let states = absent.into_iter().take(ITEMS_PER_STEP).map(empty_state).collect();
-            self.repair_keys(step, from, partition, states);
+            self.repair_keys(turn, from, partition, states);
         }
     }
 
     /// Rewrites the values that only one of two replicas with equal clocks has.
-    fn repair_keys(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
+    fn repair_keys(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
         let Some(local) = self.partitions.get(partition) else { return };
         if !self.may_verify(partition) || local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR).is_empty() {
             return;
         }
-        let repaired = self.transact_or_warn(step, partition, |p, txn| {
+        let repaired = self.transact_or_warn(turn, partition, |p, txn| {
             let mut changes = Vec::new();
             let mut joined = crate::partition::Merged::default();
             for state in &states {
@@ -302,13 +302,13 @@ impl Core {
         let Some((changes, joined)) = repaired else { return };
         let names: Vec<String> =
             states.iter().map(|state| format!("{:?}", String::from_utf8_lossy(&state.key.0))).collect();
-        step.out.push(Action::Alarm(format!(
+        turn.out.push(Action::Alarm(format!(
             "partition {partition}: this node and {from} have the same clock but differ in keys {}; {} values were rewritten",
             names.join(", "),
             changes.len()
         )));
-        self.report_merges(step, from, joined);
-        self.send_unacknowledged(step, partition, &changes);
+        self.report_merges(turn, from, joined);
+        self.send_unacknowledged(turn, partition, &changes);
     }
 }
 

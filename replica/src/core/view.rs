@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::layout::View;
 use crate::message::claims::{DepartedNode, Roster};
 use crate::partition::{Partition, PartitionView};
@@ -23,8 +23,8 @@ impl Core {
         }
     }
 
-    pub(super) fn on_view(&mut self, step: &mut Step<'_>, view: Arc<View>) {
-        self.leave_fast_path(step);
+    pub(super) fn on_view(&mut self, turn: &mut TurnState<'_>, view: Arc<View>) {
+        self.leave_fast_path(turn);
         let me = self.me.node;
         let incarnations: BTreeMap<_, _> =
             view.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
@@ -51,7 +51,7 @@ impl Core {
         self.update_bundle_routes();
         self.update_recording();
         let liveness_changed = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
-        self.update_previous_owners(step, before.as_deref(), &view);
+        self.update_previous_owners(turn, before.as_deref(), &view);
         self.repairs_in_flight.retain_nodes(|node| view.alive.contains(node));
         let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.has_skipped_since(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
@@ -68,7 +68,7 @@ impl Core {
                 // This node missed writes and may have dropped its copy. It bootstraps like a new node, whether it is a
                 // target or serves only until others have bootstrapped.
                 self.partitions_to_bootstrap.insert(partition);
-                step.out.push(Action::Dropped(partition));
+                turn.out.push(Action::Dropped(partition));
             } else if !serves {
                 self.partitions_to_bootstrap.remove(&partition);
             } else if has_skipped && let Some(local) = self.partitions.get_mut(partition) {
@@ -87,7 +87,7 @@ impl Core {
                     self.waiting.mark_ready(partition);
                 }
             }
-            self.store_retractions(step, partition);
+            self.store_retractions(turn, partition);
             // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();
             let may_miss_writes = silent >= usize::from(replicas.majority()) || before.is_none();
@@ -98,14 +98,14 @@ impl Core {
             {
                 local.catch_up.may_be_stale = true;
                 local.catch_up.resumed_at_ms =
-                    local.catch_up.resumed_at_ms.or(before.is_none().then_some(step.now.mono_ms));
+                    local.catch_up.resumed_at_ms.or(before.is_none().then_some(turn.now.mono_ms));
             }
         }
         self.partitions_without_hint_room.retain(|partition| view.coordinator(*partition).is_none());
         if let Some(before) = before {
-            self.await_old_routes(step, &before, &view);
+            self.await_old_routes(turn, &before, &view);
         }
-        self.reevaluate_pending(step);
-        self.reroute_waiters(step);
+        self.reevaluate_pending(turn);
+        self.reroute_waiters(turn);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::context::Context;
 use crate::core::replicate::{Ack, estimated_bytes};
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::layout::View;
@@ -88,7 +88,7 @@ impl Core {
     /// on arrival, and is not read until it has caught up. Without a transfer, the delta is refused.
     pub(super) fn hold_delta(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         (from, ack): (NodeId, Ack),
         (needs, changes): (&Context, &[Change]),
@@ -100,7 +100,7 @@ impl Core {
             self.waiting.mark_ready(partition);
             return false;
         } else if is_full && !local.is_in_step() {
-            self.refuse_delta(step, partition, ack);
+            self.refuse_delta(turn, partition, ack);
             return true;
         }
         let is_far_behind = local.is_far_behind();
@@ -109,36 +109,36 @@ impl Core {
                 || self.view.as_ref().is_some_and(|view| !view.alive.contains(&dot.actor.node))
         };
         let pulls_now = local.can_pull() && local.clock().lacking(needs).last_dots().any(has_silent_author);
-        self.transact_or_warn(step, partition, |p, txn| {
+        self.transact_or_warn(turn, partition, |p, txn| {
             p.hold(txn, needs, changes);
             Ok(())
         });
         self.waiting.held_bytes += estimated_bytes(changes);
         let arrivals = self.waiting.partitions.entry(partition).or_default();
-        let at_ms = step.now.mono_ms;
+        let at_ms = turn.now.mono_ms;
         let is_reported = is_far_behind;
         arrivals.push_back(Arrival { first_dot: first.dot, from, ack, at_ms, has_pulled: pulls_now, is_reported });
         let evicted = arrivals.pop_front_if(|_| self.waiting.arrival_count >= MAX_ARRIVALS);
         self.waiting.arrival_count += usize::from(evicted.is_none());
         let unreported = evicted.filter(|arrival| !arrival.is_reported).map(|arrival| arrival.ack);
         for ack in unreported.into_iter().chain(is_far_behind.then_some(ack)) {
-            self.report_waiting(step, partition, ack);
+            self.report_waiting(turn, partition, ack);
         }
         if pulls_now {
-            self.pull(step, partition, from);
+            self.pull(turn, partition, from);
         }
         true
     }
 
     /// Applies a slice of each partition that is ready, if that is due.
-    pub(super) fn apply_ready(&mut self, step: &mut Step<'_>) {
-        if self.waiting.next_ms(self.flushed_batch).is_some_and(|next_ms| next_ms <= step.now.mono_ms) {
-            self.waiting.next_slice_ms = step.now.mono_ms + SLICE_PAUSE_MS;
+    pub(super) fn apply_ready(&mut self, turn: &mut TurnState<'_>) {
+        if self.waiting.next_ms(self.flushed_batch).is_some_and(|next_ms| next_ms <= turn.now.mono_ms) {
+            self.waiting.next_slice_ms = turn.now.mono_ms + SLICE_PAUSE_MS;
             let mut bytes_left = self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE);
             while bytes_left > 0
                 && let Some(partition) = self.waiting.ready.pop_first()
             {
-                self.apply_slice(step, partition, &mut bytes_left);
+                self.apply_slice(turn, partition, &mut bytes_left);
             }
             self.waiting.slice_count += u64::from(bytes_left == 0);
             if bytes_left == 0 && self.waiting.slice_count.is_multiple_of(SLICES_PER_FLUSH) {
@@ -149,26 +149,26 @@ impl Core {
     }
 
     /// Applies what has stopped waiting in a partition, up to one slice. A step that has begun goes on at its own pace.
-    pub(super) fn apply_waiting(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn apply_waiting(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(local) = self.partitions.get(partition).filter(|local| local.has_waiting()) else { return };
         if local.is_in_step() {
             self.waiting.mark_ready(partition);
         } else {
-            self.apply_slice(step, partition, &mut self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE));
+            self.apply_slice(turn, partition, &mut self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE));
         }
     }
 
-    fn apply_slice(&mut self, step: &mut Step<'_>, partition: PartitionId, bytes_left: &mut usize) {
+    fn apply_slice(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, bytes_left: &mut usize) {
         self.waiting.partitions.entry(partition).or_default();
         let mut finished = Vec::new();
         let mut has_applied_delta = false;
         // If the partition has a job, the next tick tries again.
         while !self.jobs.is_busy(partition) {
-            let piece = match self.transact(step, partition, |p, txn| p.next_piece(txn, &mut finished)) {
+            let piece = match self.transact(turn, partition, |p, txn| p.next_piece(txn, &mut finished)) {
                 Ok(Some(piece)) => piece,
                 Ok(None) => break,
                 Err(error) => {
-                    self.abandon_transfers(step, partition, &error);
+                    self.abandon_transfers(turn, partition, &error);
                     break;
                 }
             };
@@ -176,70 +176,70 @@ impl Core {
                 self.waiting.mark_ready(partition);
                 break;
             }
-            let Some(bytes) = self.apply_piece(step, partition, piece) else { break };
+            let Some(bytes) = self.apply_piece(turn, partition, piece) else { break };
             has_applied_delta |= matches!(piece, Piece::Delta(_));
             *bytes_left = bytes_left.saturating_sub(bytes.max(self.settings.answer_bytes / MAX_PIECES_PER_PAGE));
         }
         if has_applied_delta {
-            self.acknowledge_applied(step, partition);
+            self.acknowledge_applied(turn, partition);
         }
         if !self.jobs.is_busy(partition) {
-            finished.into_iter().for_each(|source| self.on_transfer_end(step, partition, source));
+            finished.into_iter().for_each(|source| self.on_transfer_end(turn, partition, source));
         }
         // During a job too, so that they join its queue ahead of later requests.
-        self.resume_waiters(step, partition);
+        self.resume_waiters(turn, partition);
     }
 
     /// Applies a piece and returns its size, unless that fails or becomes a job.
-    fn apply_piece(&mut self, step: &mut Step<'_>, partition: PartitionId, piece: Piece) -> Option<usize> {
+    fn apply_piece(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, piece: Piece) -> Option<usize> {
         let (source, budget) = match piece {
-            Piece::Delta(first) => (first.actor.node, self.record_budget(step, partition)),
+            Piece::Delta(first) => (first.actor.node, self.record_budget(turn, partition)),
             Piece::Page(source) => (source, None),
         };
         let apply = move |local: &mut Partition, txn: &mut Txn<'_>| match piece {
             Piece::Delta(first) => local.apply_held(txn, &first),
             Piece::Page(source) => local.apply_page(txn, source),
         };
-        let report = move |core: &mut Core, step: &mut Step<'_>, merged: Option<Merged>| match merged {
-            Some(merged) => core.report_merges(step, source, merged),
-            None => step.out.push(Action::Alarm(format!(
+        let report = move |core: &mut Core, turn: &mut TurnState<'_>, merged: Option<Merged>| match merged {
+            Some(merged) => core.report_merges(turn, source, merged),
+            None => turn.out.push(Action::Alarm(format!(
                 "partition {partition}: a stored write from node {source} is damaged, and will be fetched again"
             ))),
         };
-        match self.transact_within::<_, StoreError>(step, partition, budget, apply) {
+        match self.transact_within::<_, StoreError>(turn, partition, budget, apply) {
             Ok((merged, bytes)) => {
-                report(self, step, merged);
+                report(self, turn, merged);
                 return Some(bytes);
             }
-            Err(_) if step.is_over_budget => self.start_job(
+            Err(_) if turn.is_over_budget => self.start_job(
                 partition,
                 (),
                 move |(), local, txn| Ok(apply(local, txn)?),
-                move |core, step, (), applied| match applied {
+                move |core, turn, (), applied| match applied {
                     Some(Ok((merged, _))) => {
-                        report(core, step, merged);
-                        core.acknowledge_applied(step, partition);
+                        report(core, turn, merged);
+                        core.acknowledge_applied(turn, partition);
                         core.waiting.mark_ready(partition);
                     }
-                    Some(Err(failure)) => core.abandon_transfers(step, partition, &format!("{failure:?}")),
+                    Some(Err(failure)) => core.abandon_transfers(turn, partition, &format!("{failure:?}")),
                     None => core.waiting.mark_ready(partition),
                 },
             ),
-            Err(error) => self.abandon_transfers(step, partition, &error),
+            Err(error) => self.abandon_transfers(turn, partition, &error),
         }
         None
     }
 
     /// Ends a step that the store has failed, so that requests do not wait for it for ever.
-    fn abandon_transfers(&mut self, step: &mut Step<'_>, partition: PartitionId, error: &dyn std::fmt::Display) {
-        step.out.push(Action::Alarm(format!("partition {partition}: {error}")));
-        self.transact_or_warn(step, partition, |p, txn| {
+    fn abandon_transfers(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, error: &dyn std::fmt::Display) {
+        turn.out.push(Action::Alarm(format!("partition {partition}: {error}")));
+        self.transact_or_warn(turn, partition, |p, txn| {
             p.abandon_transfers(txn);
             Ok(())
         });
     }
 
-    fn acknowledge_applied(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn acknowledge_applied(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let (Some(local), Some(arrivals)) =
             (self.partitions.get(partition), self.waiting.partitions.get_mut(&partition))
         else {
@@ -251,12 +251,12 @@ impl Core {
             acks.extend((!is_held && local.clock().contains(&arrival.first_dot)).then_some(arrival.ack));
             is_held
         });
-        acks.into_iter().for_each(|ack| self.acknowledge_write(step, partition, ack));
+        acks.into_iter().for_each(|ack| self.acknowledge_write(turn, partition, ack));
     }
 
     /// Pulls for the deltas that are still held, reports them as waiting, and checks the transfers again.
-    pub(super) fn watch_waiting(&mut self, step: &mut Step<'_>) {
-        let now_ms = step.now.mono_ms;
+    pub(super) fn watch_waiting(&mut self, turn: &mut TurnState<'_>) {
+        let now_ms = turn.now.mono_ms;
         for partition in self.waiting.partitions.keys().copied().collect::<Vec<_>>() {
             let (Some(local), Some(arrivals)) =
                 (self.partitions.get_mut(partition), self.waiting.partitions.get_mut(&partition))
@@ -283,8 +283,8 @@ impl Core {
                 }
             }
             arrivals.retain(|arrival| !arrival.is_reported || now_ms <= arrival.at_ms + self.settings.timeout_ms);
-            acks.into_iter().for_each(|ack| self.report_waiting(step, partition, ack));
-            source.into_iter().for_each(|source| self.pull(step, partition, source));
+            acks.into_iter().for_each(|ack| self.report_waiting(turn, partition, ack));
+            source.into_iter().for_each(|source| self.pull(turn, partition, source));
             self.waiting.mark_ready(partition);
         }
         self.waiting.arrival_count = self.waiting.partitions.values().map(VecDeque::len).sum();
@@ -293,7 +293,7 @@ impl Core {
     }
 
     /// Asks all members for the events that this replica needs and no peer has reported (`partition/release.rs`).
-    pub(super) fn survey_members(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn survey_members(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let is_blocked =
             |local: &Partition| local.cluster.is_replica && (local.has_waiting() || !local.needs_nothing());
         if !self.partitions.get(partition).is_some_and(is_blocked)
@@ -303,27 +303,27 @@ impl Core {
         }
         let new_ticket = self.new_ticket();
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        let Some((ticket, members)) = local.survey_members(new_ticket, step.now.mono_ms) else { return };
+        let Some((ticket, members)) = local.survey_members(new_ticket, turn.now.mono_ms) else { return };
         let own_clock = local.clock().clone();
         for node in members {
             match node == self.me.node {
-                true => self.on_survey_answer(step, partition, (node, ticket), &own_clock),
+                true => self.on_survey_answer(turn, partition, (node, ticket), &own_clock),
                 // Every release answers this with its clock.
-                false => step.out.push(Action::Send(node, Message::Inspect(ticket, partition, ByteString::default()))),
+                false => turn.out.push(Action::Send(node, Message::Inspect(ticket, partition, ByteString::default()))),
             }
         }
     }
 
     pub(super) fn on_survey_answer(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         answer: (NodeId, Ticket),
         clock: &Context,
     ) {
-        let next_round = (self.new_ticket(), step.now.mono_ms);
+        let next_round = (self.new_ticket(), turn.now.mono_ms);
         let has_released =
-            self.transact_or_warn(step, partition, |p, _| Ok(p.record_survey_answer(answer, clock, next_round)));
+            self.transact_or_warn(turn, partition, |p, _| Ok(p.record_survey_answer(answer, clock, next_round)));
         if has_released == Some(true) {
             self.waiting.mark_ready(partition);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::core::replicate::{CHANGE_BYTES, estimated_bytes};
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Change, Delivery, Message};
@@ -64,11 +64,17 @@ impl ZoneLagSamples {
 
 impl Core {
     /// Sends a delta to the zones that take no part in its request, through one replica of each.
-    pub(super) fn send_to_other_zones(&self, step: &mut Step<'_>, route: Route, needs: &Residual, changes: &[Change]) {
+    pub(super) fn send_to_other_zones(
+        &self,
+        turn: &mut TurnState<'_>,
+        route: Route,
+        needs: &Residual,
+        changes: &[Change],
+    ) {
         for (relay, rest) in self.view.iter().flat_map(|view| view.relays(route)) {
             let delivery = if rest.is_empty() { Delivery::UNACKNOWLEDGED } else { Delivery::Relay(rest.into_vec()) };
             let delta = Message::OrderedDelta(route.partition, delivery, needs.clone(), changes.to_vec());
-            step.out.push(Action::Send(relay, delta));
+            turn.out.push(Action::Send(relay, delta));
         }
     }
 
@@ -83,10 +89,10 @@ impl Core {
     }
 
     /// Notifies this zone's replicas that events have arrived from another.
-    pub(super) fn notify_own_zone(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn notify_own_zone(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
         let is_near = |node: &NodeId| *node != view.me && !view.is_remote(*node) && view.alive.contains(node);
         for node in view.replicas(partition).all().filter(is_near) {
-            self.send_clock(step, view, partition, node, false);
+            self.send_clock(turn, view, partition, node, false);
         }
     }
 

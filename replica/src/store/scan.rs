@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::error::StoreError;
 use crate::store::table::Removals;
-use crate::store::tree::{Direction, Lookup, Span, Step, Tree, span_end};
+use crate::store::tree::{Direction, Lookup, ScanItem, Span, Tree, span_end};
 use crate::store::{Store, Table, Visit, merge_scan, prefix_end};
 
 /// The size of the first load of a scan, for callers that stop early. Each further one is four times as large. After
@@ -68,13 +68,13 @@ impl Scanner<'_> {
         let mut last = None;
         for step in tree.scan(span, self.direction) {
             match step {
-                Step::Record(leaf, index) => {
+                ScanItem::Record(leaf, index) => {
                     let (path, value) = leaf.record(index);
                     leaf.mark_used(index);
                     visit(path, value).continue_value()?;
                     last = Some(path);
                 }
-                Step::Unknown(passed) => return Some(self.split_at_gap(span, last, passed)),
+                ScanItem::Unknown(passed) => return Some(self.split_at_gap(span, last, passed)),
             }
         }
         None
@@ -106,8 +106,8 @@ impl Scanner<'_> {
         let span = (&rest.0.max(gap.0)[..], end.as_deref());
         let tree = self.snapshot();
         let records = tree.scan(span, self.direction).filter_map(|step| match step {
-            Step::Record(leaf, index) => Some(leaf.record(index)).map(|(path, value)| (path, Some(value))),
-            Step::Unknown(_) => None,
+            ScanItem::Record(leaf, index) => Some(leaf.record(index)).map(|(path, value)| (path, Some(value))),
+            ScanItem::Unknown(_) => None,
         });
         let order = if self.direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
         merge_scan(records, order, visit, |visit| self.scan_store(span, visit))
@@ -181,8 +181,8 @@ impl Scanner<'_> {
         let stored_checkpoint = self.table.borrow().stored_checkpoint();
         let tree = self.snapshot();
         let records = tree.scan(span, Direction::Ascending).filter_map(|step| match step {
-            Step::Record(leaf, index) => Some((leaf.record(index), leaf.is_clean(index, stored_checkpoint))),
-            Step::Unknown(_) => None,
+            ScanItem::Record(leaf, index) => Some((leaf.record(index), leaf.is_clean(index, stored_checkpoint))),
+            ScanItem::Unknown(_) => None,
         });
         let mut records = records.peekable();
         let mut lost = Vec::new();

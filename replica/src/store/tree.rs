@@ -417,7 +417,7 @@ fn take_dirty_below(node: &mut Arc<Node>, checkpoint: u32, bytes: &mut usize, vi
 }
 
 /// A step of a [`Scan`].
-pub(super) enum Step<'t> {
+pub(super) enum ScanItem<'t> {
     /// A record, by its leaf and slot.
     Record(&'t Node, usize),
     /// The store may have records here. All between the start of the scan and this path are known, the path itself perhaps not.
@@ -465,14 +465,14 @@ impl<'t> Scan<'t> {
 }
 
 impl<'t> Iterator for Scan<'t> {
-    type Item = Step<'t>;
+    type Item = ScanItem<'t>;
 
     #[inline]
-    fn next(&mut self) -> Option<Step<'t>> {
+    fn next(&mut self) -> Option<ScanItem<'t>> {
         let is_ascending = self.direction == Direction::Ascending;
         loop {
             if std::mem::take(&mut self.is_at_gap) && !self.leaf.is_complete_before(self.gap) {
-                return Some(Step::Unknown(self.passed));
+                return Some(ScanItem::Unknown(self.passed));
             }
             let index = if is_ascending { self.gap } else { self.gap.wrapping_sub(1) };
             if index >= self.leaf.len() {
@@ -492,9 +492,9 @@ impl<'t> Iterator for Scan<'t> {
             }
             self.passed = Some(path);
             match self.leaf.flags(index) & (ABSENT | UNKNOWN) {
-                0 => return Some(Step::Record(self.leaf, index)),
+                0 => return Some(ScanItem::Record(self.leaf, index)),
                 ABSENT => self.leaf.mark_used(index),
-                _ => return Some(Step::Unknown(self.passed)),
+                _ => return Some(ScanItem::Unknown(self.passed)),
             }
         }
     }

@@ -115,7 +115,7 @@ enum Form {
 }
 
 /// Whether scanning can go on.
-enum Step {
+enum Progress {
     Next(State),
     Wait { at_least_bytes: usize },
 }
@@ -227,9 +227,9 @@ impl Scanner {
                 State::Start => self.first_byte(bytes),
                 State::Inline => self.inline(bytes)?,
                 State::Count => self.count(bytes)?,
-                State::Header if self.remaining_args == 0 => Step::Next(State::Complete),
+                State::Header if self.remaining_args == 0 => Progress::Next(State::Complete),
                 State::Header => match self.short_arguments(bytes) {
-                    true => Step::Next(State::Complete),
+                    true => Progress::Next(State::Complete),
                     false => self.header(bytes)?,
                 },
                 State::Argument { bytes: length } => self.argument(bytes, length)?,
@@ -237,36 +237,36 @@ impl Scanner {
                 State::Failed(error) => return Err(error),
             };
             match step {
-                Step::Next(state) => self.state = state,
-                Step::Wait { at_least_bytes } => return Ok(Scan::Incomplete { at_least_bytes }),
+                Progress::Next(state) => self.state = state,
+                Progress::Wait { at_least_bytes } => return Ok(Scan::Incomplete { at_least_bytes }),
             }
         }
     }
 
-    fn first_byte(&mut self, bytes: &[u8]) -> Step {
+    fn first_byte(&mut self, bytes: &[u8]) -> Progress {
         let (form, state) = match bytes.first() {
             None => return wait_for_one_more(bytes),
             Some(b'*') => (Form::Multibulk, State::Count),
             Some(_) => (Form::Inline, State::Inline),
         };
         self.form = form;
-        Step::Next(state)
+        Progress::Next(state)
     }
 
-    fn inline(&mut self, bytes: &[u8]) -> Result<Step, ProtocolError> {
+    fn inline(&mut self, bytes: &[u8]) -> Result<Progress, ProtocolError> {
         let Some(line) = self.cursor.line(bytes, self.limits.inline_bytes)? else {
             return Ok(wait_for_one_more(bytes));
         };
         split_line(line, &mut self.words, &mut self.args)?;
-        Ok(Step::Next(State::Complete))
+        Ok(Progress::Next(State::Complete))
     }
 
-    fn count(&mut self, bytes: &[u8]) -> Result<Step, ProtocolError> {
+    fn count(&mut self, bytes: &[u8]) -> Result<Progress, ProtocolError> {
         let Some(count) = self.cursor.number(bytes, self.limits.inline_bytes, &COUNT_LINE)? else {
             return Ok(wait_for_one_more(bytes));
         };
         self.remaining_args = self.limits.admit_count(count, self.access)?;
-        Ok(Step::Next(State::Header))
+        Ok(Progress::Next(State::Header))
     }
 
     /// Reads the short arguments that have arrived whole, as the general steps would. Returns whether none remains.
@@ -294,7 +294,7 @@ impl Scanner {
         self.remaining_args == 0
     }
 
-    fn header(&mut self, bytes: &[u8]) -> Result<Step, ProtocolError> {
+    fn header(&mut self, bytes: &[u8]) -> Result<Progress, ProtocolError> {
         match bytes.get(self.cursor.offset()) {
             None => return Ok(wait_for_one_more(bytes)),
             Some(b'$') => {}
@@ -307,16 +307,16 @@ impl Scanner {
         if self.cursor.offset().saturating_add(bytes) > self.limits.request_bytes {
             return Err(ProtocolError::TooBigRequest);
         }
-        Ok(Step::Next(State::Argument { bytes }))
+        Ok(Progress::Next(State::Argument { bytes }))
     }
 
-    fn argument(&mut self, bytes: &[u8], length: usize) -> Result<Step, ProtocolError> {
+    fn argument(&mut self, bytes: &[u8], length: usize) -> Result<Progress, ProtocolError> {
         // Saturating, because a limit may be as large as an address.
         let start = self.cursor.offset();
         let end = start.saturating_add(length);
         let next = end.saturating_add(CRLF.len());
         let Some(terminator) = bytes.get(end..next) else {
-            return Ok(Step::Wait { at_least_bytes: next });
+            return Ok(Progress::Wait { at_least_bytes: next });
         };
         if terminator != CRLF {
             return Err(ProtocolError::InvalidBulkLength);
@@ -324,12 +324,12 @@ impl Scanner {
         self.args.push(start..end);
         self.cursor.skip_to(next);
         self.remaining_args -= 1;
-        Ok(Step::Next(State::Header))
+        Ok(Progress::Next(State::Header))
     }
 }
 
-fn wait_for_one_more(bytes: &[u8]) -> Step {
-    Step::Wait { at_least_bytes: bytes.len() + 1 }
+fn wait_for_one_more(bytes: &[u8]) -> Progress {
+    Progress::Wait { at_least_bytes: bytes.len() + 1 }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use causal::{Actor, ActorBytes, Dot};
 use smallvec::SmallVec;
 
 use crate::sequence::seq::Seq;
-use crate::sequence::seq::draft::{Inserted, Step};
+use crate::sequence::seq::draft::{Inserted, Replacement};
 use crate::sequence::seq::order::Start;
 use crate::sequence::seq::span::{Id, MAX_LIVE_LEN, Span};
 use crate::{StoreReader, StoreWriter};
@@ -34,7 +34,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
             let span = Span::new(id, len, [left, None], values);
             if role == Role::Draft {
                 let inserted = Some(Inserted { id, len, left, right: None });
-                seq.draft.record(0, Step { replaces: index..index, inserted });
+                seq.draft.record(0, Replacement { replaces: index..index, inserted });
             }
             (left, index) = (Some(span.last()), index + span.values.len());
             seq.order.note_end(&span);

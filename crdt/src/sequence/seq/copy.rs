@@ -57,15 +57,15 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
 impl<A: Actor, T: Clone + PartialEq> crate::Edit<'_, Seq<A, T>> {
     /// Lets the later steps of this edit see a copy that is in its delta already.
     pub(crate) fn show_copy(&mut self, copy: &Seq<A, T>) {
-        use crate::sequence::seq::draft::{Inserted, Step};
+        use crate::sequence::seq::draft::{Inserted, Replacement};
         let (base, delta, _) = self.open();
         let (before, mut index, mut left) = (base.map_or(0, Seq::len), 0, None);
         for span in copy.order.placed.iter() {
             let id = Id { actor: delta.order.names.intern(copy.order.names.name(span.id.actor)), ..span.id };
             let inserted = Some(Inserted { id, len: span.len, left, right: None });
-            delta.draft.record(before, Step { replaces: index..index, inserted });
+            delta.draft.record(before, Replacement { replaces: index..index, inserted });
             if !span.is_live() {
-                delta.draft.record(before, Step { replaces: index..index + span.len, inserted: None });
+                delta.draft.record(before, Replacement { replaces: index..index + span.len, inserted: None });
             }
             (index, left) = (index + span.values.len(), Some(id.plus(span.len - 1)));
         }

@@ -49,7 +49,7 @@ impl Piece {
 
 /// One step, which replaces a range of elements with an optional insertion.
 #[derive(Clone, Debug)]
-pub(crate) struct Step {
+pub(crate) struct Replacement {
     pub(crate) replaces: Range<usize>,
     pub(crate) inserted: Option<Inserted>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Inserted {
     pub(crate) right: Option<Id>,
 }
 
-impl Step {
+impl Replacement {
     fn inserted_len(&self) -> usize {
         self.inserted.map_or(0, |run| run.len)
     }
@@ -73,7 +73,7 @@ impl Step {
 pub(crate) enum Draft {
     #[default]
     Clean,
-    One(Step),
+    One(Replacement),
     Many(Box<Overlay>),
 }
 
@@ -111,7 +111,7 @@ impl Draft {
     }
 
     /// Records a step. `before` is the number of visible elements at the start of the edit.
-    pub(crate) fn record(&mut self, before: usize, step: Step) {
+    pub(crate) fn record(&mut self, before: usize, step: Replacement) {
         self.overlay(before);
         match self {
             Draft::Many(overlay) => overlay.record(step),
@@ -169,7 +169,7 @@ impl Overlay {
         self.successors.get(&of).copied()
     }
 
-    fn record(&mut self, Step { replaces, inserted }: Step) {
+    fn record(&mut self, Replacement { replaces, inserted }: Replacement) {
         self.split(replaces.end);
         let (mut at, mut left) = (self.split(replaces.start), replaces.len());
         while let Some(piece) = at.filter(|_| left > 0).and_then(|place| self.pieces.remove(place)) {

@@ -6,7 +6,7 @@ use causal::{Actor, Dot};
 use smallvec::SmallVec;
 
 use crate::kernel::session::Session;
-use crate::sequence::seq::draft::{Inserted, Piece, Step};
+use crate::sequence::seq::draft::{Inserted, Piece, Replacement};
 use crate::sequence::seq::span::{Id, Span};
 use crate::sequence::seq::{Seq, insert, within};
 use crate::{Edit, Error};
@@ -90,7 +90,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
             let id = Id { actor: delta.order.names.intern(&first.actor), counter: first.counter };
             let span = Span::new(id, values.len(), [left, right], values);
             let inserted = Inserted { id, len: span.len, left, right };
-            delta.draft.record(before, Step { replaces: index..index, inserted: Some(inserted) });
+            delta.draft.record(before, Replacement { replaces: index..index, inserted: Some(inserted) });
             (left, index) = (Some(span.last()), index + span.len);
             delta.order.keep(span);
         }
@@ -138,7 +138,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
                 (Piece::Before(_), None) => {}
             }
         }
-        delta.draft.record(before, Step { replaces: indexes, inserted: None });
+        delta.draft.record(before, Replacement { replaces: indexes, inserted: None });
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use crate::core::bundles::MemberIndex;
 use crate::core::coordinate::Caller;
-use crate::core::{Action, Core, Durability, Origin, Step};
+use crate::core::{Action, Core, Durability, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::claims::Limit as _;
 use crate::message::{Change, IncarnationLimit, Message};
@@ -20,7 +20,7 @@ impl Core {
     /// See [`Turn::receive`](crate::Turn::receive).
     pub(in crate::core) fn receive_items(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, items): (NodeId, &mut Items<'_>),
         waited_ms: u64,
         admits: &mut Admits<'_>,
@@ -31,19 +31,19 @@ impl Core {
             let actors = &items.actors;
             let is_handled = |item: &Item<'_>| match (item.replies(), sender) {
                 (Some((reply, tickets)), _) => {
-                    tickets.for_each(|ticket| self.on_reply(step, (from, sender), ticket, reply));
+                    tickets.for_each(|ticket| self.on_reply(turn, (from, sender), ticket, reply));
                     true
                 }
                 (None, _) if item.kind == Kind::Digest => {
-                    self.on_coordinator_digest(step, from, item.ticket, item.digest());
+                    self.on_coordinator_digest(turn, from, item.ticket, item.digest());
                     true
                 }
                 (None, None) => false,
                 (None, Some(sender)) => match item.kind {
-                    Kind::Write => self.take_write(step, from, (item, actors), waited_ms, admits),
+                    Kind::Write => self.take_write(turn, from, (item, actors), waited_ms, admits),
                     Kind::Read if item.timeout_ms() <= waited_ms => false,
-                    Kind::Read | Kind::Check => self.take_check(step, sender, (item, actors), admits),
-                    _ => item.delta(actors).is_ok_and(|delta| self.take_delta(step, sender, item, delta)),
+                    Kind::Read | Kind::Check => self.take_check(turn, sender, (item, actors), admits),
+                    _ => item.delta(actors).is_ok_and(|delta| self.take_delta(turn, sender, item, delta)),
                 },
             };
             if item.as_ref().is_ok_and(is_handled) {
@@ -51,7 +51,7 @@ impl Core {
             }
             match item.and_then(|item| item.to_message(from, actors)) {
                 Ok(message) => return Some(message),
-                Err(error) => step.out.push(Action::Alarm(format!("ignored a message from node {from}: {error}"))),
+                Err(error) => turn.out.push(Action::Alarm(format!("ignored a message from node {from}: {error}"))),
             }
         }
         None
@@ -61,7 +61,7 @@ impl Core {
     #[inline]
     fn take_write(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         (item, actors): (&Item<'_>, &ActorTable),
         waited_ms: u64,
@@ -73,14 +73,14 @@ impl Core {
         request.timeout_ms = Some(left_ms as u32);
         let caller = Caller::CountsAcks(Origin::Node(from, item.ticket, item.partition));
         let Some(plan) = self.plan_fast(&request).filter(|_| !is_call && left_ms > 0) else { return false };
-        admits(item.partition, &request.key, true) && self.start_fast(step, caller, plan, request).is_ok()
+        admits(item.partition, &request.key, true) && self.start_fast(turn, caller, plan, request).is_ok()
     }
 
     /// Replies to a read whose digest matches, or whose sender may only lack the deltas that are on their way.
     #[inline]
     fn take_check(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         sender: MemberIndex,
         (item, actors): (&Item<'_>, &ActorTable),
         admits: &mut Admits<'_>,
@@ -95,8 +95,8 @@ impl Core {
             return false;
         };
         // The coordinator's clock decides what has expired.
-        let now_ms = if is_coordinator { step.now.wall_ms } else { 0 };
-        let Ok(Some(own_digest)) = local.plain_digest(&Txn::new(step.store, &self.table), key, now_ms) else {
+        let now_ms = if is_coordinator { turn.now.wall_ms } else { 0 };
+        let Ok(Some(own_digest)) = local.plain_digest(&Txn::new(turn.store, &self.table), key, now_ms) else {
             return false;
         };
         // A digest cannot wait for a flush, because later deltas would pass it.
@@ -106,18 +106,18 @@ impl Core {
         }
         let about = (partition, item.ticket);
         if own_digest == digest {
-            self.reply_when_durable(sender, about, Reply::Matches, step);
+            self.reply_when_durable(sender, about, Reply::Matches, turn);
         } else {
             self.bundles
                 .add((sender, partition), |bundle, delta| bundle.add_digest(about, own_digest, &mut delta.actors));
-            self.bundles.send_if_full(step.out);
+            self.bundles.send_if_full(turn.out);
         }
         true
     }
 
     /// Applies and acknowledges a new delta of the sender's current incarnation, if nothing has to wait.
     #[inline]
-    fn take_delta(&mut self, step: &mut Step<'_>, sender: MemberIndex, item: &Item<'_>, delta: Delta<'_>) -> bool {
+    fn take_delta(&mut self, turn: &mut TurnState<'_>, sender: MemberIndex, item: &Item<'_>, delta: Delta<'_>) -> bool {
         let Delta { recipient, needs, mut changes } = delta;
         let Item { partition, ticket, .. } = *item;
         let (author, first) = (self.bundles.members[usize::from(sender)].actor, changes.next);
@@ -136,34 +136,34 @@ impl Core {
             && !self.jobs.is_busy(partition)
             && self.partitions.get(partition).is_some_and(is_next);
         let Some(acks_to) = acks_to.filter(|_| is_usual) else { return false };
-        let wall_ms = step.now.wall_ms;
+        let wall_ms = turn.now.wall_ms;
         let is_valid = |local: &Partition, change: &Change| {
             change.is_well_formed()
                 && !local.last_event().is_before_change(change)
                 && !IncarnationLimit::at(wall_ms, &local.cluster.roster).is_before_change(change)
         };
-        let budget = self.record_budget(step, partition);
+        let budget = self.record_budget(turn, partition);
         let applied =
-            self.transact_within(step, partition, budget, |p, txn| p.apply_packed(txn, &mut changes, is_valid));
+            self.transact_within(turn, partition, budget, |p, txn| p.apply_packed(txn, &mut changes, is_valid));
         let Ok((merged, latest)) = applied else { return false };
         let last_counter = changes.next.counter - 1;
-        self.observe_writer_hlc(step, author.node, latest);
+        self.observe_writer_hlc(turn, author.node, latest);
         if self.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.zone_lag_samples.record_packed(last_counter + 1 - first.counter, item.len());
         }
         if !merged.merge_notes.is_empty() || merged.reused_dot.is_some() {
-            self.report_merges(step, author.node, merged);
+            self.report_merges(turn, author.node, merged);
         }
         match recipient {
             Recipient::Forwarder(outcome, level) => {
-                self.on_forwarded_outcome(step, (sender, level), ticket, (outcome, (first, last_counter)));
+                self.on_forwarded_outcome(turn, (sender, level), ticket, (outcome, (first, last_counter)));
             }
             _ => {
                 let level = self.granted_ack_level(AckLevel::Memory);
-                self.reply_when_durable(acks_to, (partition, ticket), Reply::Held(level), step);
+                self.reply_when_durable(acks_to, (partition, ticket), Reply::Held(level), turn);
             }
         }
-        self.resume_waiters(step, partition);
+        self.resume_waiters(turn, partition);
         true
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::core::coordinate::{Awaited, PendingRequest, Task};
 use crate::core::durability::{Deferred, WaitFor};
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Failure, OwnerReport};
@@ -16,11 +16,17 @@ const EXPLAIN_TIMEOUT_MS: u64 = 500;
 const STORED_TIMEOUT_MS: u64 = 1_500;
 
 impl Core {
-    pub(super) fn coordinate_explain(&mut self, step: &mut Step<'_>, task: Task, key: Vec<u8>, ack_level: AckLevel) {
+    pub(super) fn coordinate_explain(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        task: Task,
+        key: Vec<u8>,
+        ack_level: AckLevel,
+    ) {
         let Task { origin, partition, .. } = task;
-        let own = match self.transact(step, partition, |p, txn| p.explain(txn, &key)) {
+        let own = match self.transact(turn, partition, |p, txn| p.explain(txn, &key)) {
             Ok(report) => self.report_at_level(report, ack_level),
-            Err(error) => return step.out.push(origin.fail(Failure::Store(error))),
+            Err(error) => return turn.out.push(origin.fail(Failure::Store(error))),
         };
         let Some(view) = self.view.clone() else { return };
         let mut nodes: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
@@ -41,22 +47,22 @@ impl Core {
                 AckLevel::Memory => Message::Inspect(ticket, partition, key),
                 AckLevel::Disk => Message::InspectStored(ticket, partition, key),
             };
-            step.out.push(Action::Send(*node, message));
+            turn.out.push(Action::Send(*node, message));
         }
         let max_ms = if ack_level == AckLevel::Disk { STORED_TIMEOUT_MS } else { EXPLAIN_TIMEOUT_MS };
         let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
-        self.pending_requests.insert(ticket, task.into_pending(step, awaited));
+        self.pending_requests.insert(ticket, task.into_pending(turn, awaited));
         match self.awaited_batch(WaitFor::OnDisk(self.last_batch_of(partition))).filter(|_| ack_level == AckLevel::Disk)
         {
             Some(seq) => self.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
-            None => self.on_inspected(step, self.me.node, ticket, own),
+            None => self.on_inspected(turn, self.me.node, ticket, own),
         }
     }
 
     pub(in crate::core) fn on_inspected(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         ticket: Ticket,
         report: OwnerReport,
@@ -65,11 +71,11 @@ impl Core {
             self.pending_requests.get_mut(&ticket)
         {
             reports.insert(from, report);
-            self.finish_explain(step, ticket);
+            self.finish_explain(turn, ticket);
         }
     }
 
-    fn finish_explain(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    fn finish_explain(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         let is_complete = match self.pending_requests.get(&ticket) {
             Some(PendingRequest { awaited: Awaited::Explain { reports, expected_reports, .. }, .. }) => {
                 reports.len() >= *expected_reports
@@ -77,7 +83,7 @@ impl Core {
             _ => false,
         };
         if is_complete && let Some(pending) = self.pending_requests.remove(&ticket) {
-            self.finish_without_quorum(step, pending);
+            self.finish_without_quorum(turn, pending);
         }
     }
 }

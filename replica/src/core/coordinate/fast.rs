@@ -13,7 +13,7 @@ use crate::context::MAX_RUN_EVENTS;
 use crate::core::bundles::{MemberIndex, Owners};
 use crate::core::coordinate::{ForwarderRole, Task};
 use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, RequestId, Step, TICK_MS};
+use crate::core::{Core, Origin, RequestId, TICK_MS, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::model::place::CellKind;
@@ -106,14 +106,14 @@ impl Core {
     #[inline]
     pub(in crate::core) fn start_fast(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         caller: Caller,
         plan: Plan,
         mut request: Box<Request>,
     ) -> Result<(), Box<Request>> {
         request.quorum.locality = Locality::Cluster;
         if self.queue.is_too_long(Ticket(self.next_ticket)) {
-            self.promote_all(step);
+            self.promote_all(turn);
         }
         // An owner coordinates whatever is forwarded to it, unless the sender has skipped an earlier one.
         if let Origin::Node(from, ..) = caller.origin()
@@ -127,16 +127,16 @@ impl Core {
         match &request.operation {
             Operation::Write(write) if !write::is_eligible(&request.key, write) => Err(request),
             Operation::Write(_) if coordinates && has_dots() => {
-                self.write_fast(step, caller, plan, request);
+                self.write_fast(turn, caller, plan, request);
                 Ok(())
             }
             // More than two nodes are counted by the coordinator.
             _ if plan.needed > 2 => Err(request),
             Operation::Write(_) if !coordinates => {
-                self.forward_fast(step, caller, plan, request);
+                self.forward_fast(turn, caller, plan, request);
                 Ok(())
             }
-            Operation::Read(_) => self.read_fast(step, (caller, coordinates), plan, request),
+            Operation::Read(_) => self.read_fast(turn, (caller, coordinates), plan, request),
             _ => Err(request),
         }
     }
@@ -144,12 +144,12 @@ impl Core {
     /// Starts a request on the fast path if it may take that, and returns it otherwise.
     pub(in crate::core) fn try_fast(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         caller: Caller,
         request: Request,
     ) -> Option<Request> {
         let Some(plan) = self.plan_fast(&request) else { return Some(request) };
-        self.start_fast(step, caller, plan, Box::new(request)).err().map(|request| *request)
+        self.start_fast(turn, caller, plan, Box::new(request)).err().map(|request| *request)
     }
 
     /// Takes the results of [submitted](crate::Turn::submit) requests that have ended.
@@ -161,17 +161,17 @@ impl Core {
     #[inline]
     pub(in crate::core) fn on_reply(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, member): (NodeId, Option<MemberIndex>),
         ticket: Ticket,
         reply: Reply,
     ) {
         match (reply, member.filter(|_| self.queue.get(ticket).is_some())) {
-            (Reply::Held(level), Some(member)) => self.count_queued_ack(step, member, ticket, level),
-            (Reply::Matches, Some(member)) => self.on_queued_match(step, member, ticket),
+            (Reply::Held(level), Some(member)) => self.count_queued_ack(turn, member, ticket, level),
+            (Reply::Matches, Some(member)) => self.on_queued_match(turn, member, ticket),
             _ if self.pending_requests.is_empty() => {}
-            (Reply::Held(level), None) => self.on_write_ack(step, from, ticket, level, None),
-            (Reply::Matches, None) => self.on_fetched(step, (from, Part::Owner), ticket, None),
+            (Reply::Held(level), None) => self.on_write_ack(turn, from, ticket, level, None),
+            (Reply::Matches, None) => self.on_fetched(turn, (from, Part::Owner), ticket, None),
         }
     }
 
@@ -207,38 +207,38 @@ impl Core {
 
     /// Makes a queued request an ordinary one.
     #[inline]
-    pub(in crate::core) fn promote(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    pub(in crate::core) fn promote(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         if let Some(queued) = self.queue.take(ticket) {
-            self.promote_taken(step, ticket, queued);
+            self.promote_taken(turn, ticket, queued);
         }
     }
 
-    fn promote_taken(&mut self, step: &mut Step<'_>, ticket: Ticket, queued: Queued) {
+    fn promote_taken(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, queued: Queued) {
         let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
         match queued.state {
-            State::Read(..) => self.promote_read(step, ticket, owners, queued),
-            _ => self.promote_write(step, ticket, owners, queued),
+            State::Read(..) => self.promote_read(turn, ticket, owners, queued),
+            _ => self.promote_write(turn, ticket, owners, queued),
         }
     }
 
     /// Promotes all queued requests, in their order.
-    pub(in crate::core) fn promote_all(&mut self, step: &mut Step<'_>) {
+    pub(in crate::core) fn promote_all(&mut self, turn: &mut TurnState<'_>) {
         while let Some((ticket, queued)) = self.queue.take_first() {
-            self.promote_taken(step, ticket, queued);
+            self.promote_taken(turn, ticket, queued);
         }
     }
 
     /// Promotes all queued requests if any is late. Promoting only that one could change the order of reads.
-    pub(in crate::core) fn promote_if_late(&mut self, step: &mut Step<'_>) {
-        let now_ms = step.now.mono_ms;
+    pub(in crate::core) fn promote_if_late(&mut self, turn: &mut TurnState<'_>) {
+        let now_ms = turn.now.mono_ms;
         if self.queue.iter().any(|queued| queued.deadline_ms <= now_ms || queued.started_ms + 2 * TICK_MS <= now_ms) {
-            self.promote_all(step);
+            self.promote_all(turn);
         }
     }
 
     /// Promotes all queued requests and sends all bundles, before their routes change.
-    pub(in crate::core) fn leave_fast_path(&mut self, step: &mut Step<'_>) {
-        self.promote_all(step);
-        self.bundles.send(step.out);
+    pub(in crate::core) fn leave_fast_path(&mut self, turn: &mut TurnState<'_>) {
+        self.promote_all(turn);
+        self.bundles.send(turn.out);
     }
 }

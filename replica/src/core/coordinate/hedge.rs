@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::core::coordinate::{Awaited, Task};
-use crate::core::{Action, Core, Step};
+use crate::core::{Action, Core, TurnState};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Operation, Read};
@@ -133,7 +133,7 @@ impl Hedges {
 
 impl Core {
     /// Asks as many owners as the quorum needs, slow ones last, and all stand-ins.
-    pub(super) fn query_quorum(&mut self, step: &mut Step<'_>, task: Task, ticket: Ticket) {
+    pub(super) fn query_quorum(&mut self, turn: &mut TurnState<'_>, task: Task, ticket: Ticket) {
         let Some(view) = self.view.clone() else { return };
         let partition = task.partition;
         let me = self.me.node;
@@ -160,9 +160,9 @@ impl Core {
             }
         }
         if can_hedge {
-            self.hedges.start(ticket, step.now.mono_ms);
+            self.hedges.start(ticket, turn.now.mono_ms);
         }
-        self.fetch(step, ticket, &targets);
+        self.fetch(turn, ticket, &targets);
         if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
         {
             reading.queried_nodes = targets;
@@ -171,7 +171,7 @@ impl Core {
     }
 
     /// Asks every candidate that has not been asked, including new ones.
-    pub(super) fn query_remaining(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    pub(super) fn query_remaining(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         let Some(pending) = self.pending_requests.get(&ticket) else { return };
         let mut rest = self.candidates(pending.route());
         if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
@@ -179,25 +179,25 @@ impl Core {
             rest.retain(|node| *node != self.me.node && !reading.queried_nodes.contains(node));
             reading.queried_nodes.extend(&rest);
             reading.can_hedge = false;
-            self.fetch(step, ticket, &rest);
+            self.fetch(turn, ticket, &rest);
         }
     }
 
-    fn fetch(&mut self, step: &mut Step<'_>, ticket: Ticket, from: &[NodeId]) {
+    fn fetch(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, from: &[NodeId]) {
         let Some(pending) = self.pending_requests.get(&ticket) else { return };
         let Awaited::Read(reading) = &pending.awaited else { return };
-        self.bundles.send_before(pending.partition, step.out);
+        self.bundles.send_before(pending.partition, turn.out);
         for node in from {
             let key = ByteString(reading.key.clone());
             // A state without cells still has its clock.
             let read = if reading.compares_clocks { Read::Cells(Vec::new()) } else { reading.read.for_peers() };
             let fetch = Message::Fetch(ticket, pending.partition, key, read, reading.own_digest);
-            step.out.push(Action::Send(*node, fetch));
+            turn.out.push(Action::Send(*node, fetch));
         }
     }
 
     /// Hedges the reads that are due.
-    pub(in crate::core) fn send_hedges(&mut self, step: &mut Step<'_>) {
+    pub(in crate::core) fn send_hedges(&mut self, turn: &mut TurnState<'_>) {
         let (pending, queue) = (&self.pending_requests, &self.queue);
         let can_hedge = |ticket: Ticket| match pending.get(&ticket).map(|pending| &pending.awaited) {
             Some(Awaited::Read(reading)) => reading.can_hedge,
@@ -205,11 +205,11 @@ impl Core {
             _ => queue.can_hedge(ticket),
         };
         let mut due = Vec::new();
-        while let Some(ticket) = self.hedges.take_due(step.now.mono_ms, can_hedge) {
+        while let Some(ticket) = self.hedges.take_due(turn.now.mono_ms, can_hedge) {
             due.push(ticket);
         }
         for ticket in due {
-            self.hedges.stats.hedged += u64::from(self.hedge_queued(step, ticket));
+            self.hedges.stats.hedged += u64::from(self.hedge_queued(turn, ticket));
             if let Some(pending) = self.pending_requests.get(&ticket)
                 && let Awaited::Read(reading) = &pending.awaited
             {
@@ -218,8 +218,8 @@ impl Core {
                 self.hedges.stats.hedged += 1;
                 self.hedges.slow_nodes.extend(reading.queried_nodes.iter().copied().filter(|node| !has_answered(node)));
             }
-            self.take_over_read(step, ticket);
-            self.query_remaining(step, ticket);
+            self.take_over_read(turn, ticket);
+            self.query_remaining(turn, ticket);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
-use crate::core::{Core, LAST_WORDS_MS, Origin, Step};
+use crate::core::{Core, LAST_WORDS_MS, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -90,7 +90,7 @@ impl Core {
 
     pub(super) fn read_in_place_of(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         coordinator: NodeId,
         origin: Origin,
         request: Request,
@@ -98,8 +98,8 @@ impl Core {
         let route = request.route();
         let ticket = Ticket(self.next_ticket + 1);
         match self.other_owner(coordinator, route).filter(|_| !self.is_replica(route.partition)) {
-            Some(owner) => _ = self.forward(step, origin, owner, request),
-            None => self.coordinate(step, origin, request, None),
+            Some(owner) => _ = self.forward(turn, origin, owner, request),
+            None => self.coordinate(turn, origin, request, None),
         }
         if self.pending_requests.contains_key(&ticket) {
             self.ordering_queues.entry(route).or_default().reads_in_flight.push(ticket);
@@ -107,7 +107,7 @@ impl Core {
     }
 
     /// Executes a forwarded read locally, if that preserves the order of commands.
-    pub(super) fn take_over_read(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    pub(super) fn take_over_read(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         let Some(PendingRequest { partition, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) =
             self.pending_requests.get(&ticket)
         else {
@@ -129,8 +129,8 @@ impl Core {
                 ..
             }) = self.pending_requests.remove(&ticket)
         {
-            let request = with_time_left(step, *request, deadline_ms);
-            self.read_in_place_of(step, to, origin, request);
+            let request = with_time_left(turn, *request, deadline_ms);
+            self.read_in_place_of(turn, to, origin, request);
         }
     }
 
@@ -147,12 +147,12 @@ impl Core {
 
     /// Starts waiting for final answers from unreachable nodes, in partitions that have a non-retryable client write
     /// among those requests or are already waiting.
-    pub(super) fn await_final_answers(&mut self, step: &Step<'_>) {
+    pub(super) fn await_final_answers(&mut self, turn: &TurnState<'_>) {
         let Some(view) = &self.view else { return };
         let awaited = self.ordering_queues.iter().filter(|(_, queue)| !queue.old_route_requests.is_empty());
         let mut partitions = self.partitions_in_doubt();
         partitions.extend(awaited.map(|(route, _)| route.partition));
-        let until_ms = step.now.mono_ms + LAST_WORDS_MS;
+        let until_ms = turn.now.mono_ms + LAST_WORDS_MS;
         for (ticket, pending) in
             self.pending_requests.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
@@ -167,7 +167,7 @@ impl Core {
     }
 
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
-    pub(in crate::core) fn await_old_routes(&mut self, step: &Step<'_>, before: &View, view: &View) {
+    pub(in crate::core) fn await_old_routes(&mut self, turn: &TurnState<'_>, before: &View, view: &View) {
         for (ticket, pending) in &self.pending_requests {
             let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
             let first = view.next_hop(pending.route());
@@ -178,7 +178,7 @@ impl Core {
                     .entry(pending.route())
                     .or_default()
                     .old_route_requests
-                    .push((*ticket, step.now.mono_ms));
+                    .push((*ticket, turn.now.mono_ms));
             }
         }
     }
@@ -208,8 +208,8 @@ impl Core {
     }
 
     /// Queues a request that earlier reads must not see, or that follows a queued one. Otherwise returns it.
-    pub(super) fn queue_or_admit(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
-        let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
+    pub(super) fn queue_or_admit(&mut self, turn: &TurnState<'_>, origin: Origin, request: Request) -> Option<Request> {
+        let deadline_ms = turn.now.mono_ms.saturating_add(self.timeout_ms(&request));
         if self.view.as_ref().is_some_and(|view| view.awaits_probes(request.route())) {
             self.ordering_queues.entry(request.route()).or_default();
         }
@@ -228,10 +228,10 @@ impl Core {
 
     /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out: in all
     /// partitions, or just in one.
-    pub(in crate::core) fn dispatch_queued(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
+    pub(in crate::core) fn dispatch_queued(&mut self, turn: &mut TurnState<'_>, only: Option<PartitionId>) {
         let mut ready = Vec::new();
         let mut timed_out = Vec::new();
-        let now_ms = step.now.mono_ms;
+        let now_ms = turn.now.mono_ms;
         let routes_of =
             |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
         let drained =
@@ -258,10 +258,10 @@ impl Core {
         drained.for_each(drop);
         for QueuedRequest { origin, request, .. } in timed_out {
             let need = request.quorum.need(1);
-            step.out.push(origin.fail(self.no_quorum(request.partition, need, Vec::new(), false)));
+            turn.out.push(origin.fail(self.no_quorum(request.partition, need, Vec::new(), false)));
         }
         for parked in ready {
-            self.dispatch(step, parked);
+            self.dispatch(turn, parked);
         }
     }
 }

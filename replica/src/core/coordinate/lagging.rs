@@ -9,7 +9,7 @@ use crate::core::coordinate::read::{PendingRead, may_be_partial};
 use crate::core::coordinate::session::WriteBack;
 use crate::core::coordinate::{Awaited, PendingRequest, Task};
 use crate::core::durability::WaitFor;
-use crate::core::{Core, Step};
+use crate::core::{Core, TurnState};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Request};
@@ -30,7 +30,7 @@ pub(in crate::core) struct LaggingRead {
 }
 
 impl Core {
-    pub(super) fn finish_differing_read(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
+    pub(super) fn finish_differing_read(&mut self, turn: &mut TurnState<'_>, pending: PendingRequest) {
         let (Awaited::Read(reading), Some(view)) = (&pending.awaited, self.view.clone()) else { return };
         let partition = pending.partition;
         let is_changed = |merged: &KeyView| merged.digest() != reading.own_digest;
@@ -44,24 +44,24 @@ impl Core {
             target.union(clock);
             let should_pull = |local: &Partition| local.can_pull() && local.is_behind(*node, clock);
             if self.is_readable_owner(partition) && self.partitions.get(partition).is_some_and(should_pull) {
-                self.pull(step, partition, *node);
+                self.pull(turn, partition, *node);
             }
         }
         let me = self.me.node;
         for node in pending.receipt.all().into_iter().filter(|node| *node != me) {
-            self.send_clock(step, &view, partition, node, true);
+            self.send_clock(turn, &view, partition, node, true);
         }
-        let wait_ms = (pending.deadline_ms.saturating_sub(step.now.mono_ms) / 2).min(MAX_WAIT_MS);
-        self.resume_lagging_read(step, LaggingRead { pending, target, wait_until_ms: step.now.mono_ms + wait_ms });
+        let wait_ms = (pending.deadline_ms.saturating_sub(turn.now.mono_ms) / 2).min(MAX_WAIT_MS);
+        self.resume_lagging_read(turn, LaggingRead { pending, target, wait_until_ms: turn.now.mono_ms + wait_ms });
     }
 
-    pub(super) fn resume_lagging_reads(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn resume_lagging_reads(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         for lagging in self.lagging_reads.remove(&partition).unwrap_or_default() {
-            self.resume_lagging_read(step, lagging);
+            self.resume_lagging_read(turn, lagging);
         }
     }
 
-    fn resume_lagging_read(&mut self, step: &mut Step<'_>, lagging: LaggingRead) {
+    fn resume_lagging_read(&mut self, turn: &mut TurnState<'_>, lagging: LaggingRead) {
         let LaggingRead { pending, target, wait_until_ms } = &lagging;
         let partition = pending.partition;
         let (Awaited::Read(reading), Some(local)) = (&pending.awaited, self.partitions.get(partition)) else { return };
@@ -73,7 +73,7 @@ impl Core {
         let runs_call_here = matches!(reading.read, Read::Call(_)) && reading.has_merged && !reading.omits_own_copy;
         let must_wait = !has_caught_up
             && (misses_owner() || (local.is_in_step() && (runs_call_here || !reading.unmerged_clock.is_empty())));
-        let now_ms = step.now.mono_ms;
+        let now_ms = turn.now.mono_ms;
         let may_wait = now_ms < *wait_until_ms && can_catch_up_soon();
         if let Some(task) = reading
             .fallback
@@ -81,19 +81,19 @@ impl Core {
         {
             let task = Task { timeout_ms: pending.deadline_ms.saturating_sub(now_ms), ..task };
             let request = request_of(task, reading);
-            self.read_or_fail(step, task, request, None);
+            self.read_or_fail(turn, task, request, None);
         } else if must_wait && now_ms >= pending.deadline_ms {
-            step.out.push(pending.origin.fail(self.no_quorum(partition, pending.required_quorum, Vec::new(), false)));
+            turn.out.push(pending.origin.fail(self.no_quorum(partition, pending.required_quorum, Vec::new(), false)));
         } else if must_wait || (!has_caught_up && may_wait) {
             self.lagging_reads.entry(partition).or_default().push(lagging);
         } else {
             let rereads = has_caught_up && !target.is_empty();
-            self.answer_differing_read(step, lagging.pending, rereads);
+            self.answer_differing_read(turn, lagging.pending, rereads);
         }
     }
 
     /// Answers from the merged state, or from this copy if it `has_caught_up` with nodes whose states are not in that.
-    fn answer_differing_read(&mut self, step: &mut Step<'_>, mut pending: PendingRequest, has_caught_up: bool) {
+    fn answer_differing_read(&mut self, turn: &mut TurnState<'_>, mut pending: PendingRequest, has_caught_up: bool) {
         let partition = pending.partition;
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         let mut shown_clock = self.partitions.get(partition).map(|local| local.clock().clone()).unwrap_or_default();
@@ -105,15 +105,15 @@ impl Core {
         let rereads = has_caught_up && (!is_all_merged || matches!(reading.read, Read::Call(_)));
         let is_whole_key = !rereads && reading.has_merged;
         let found = if rereads {
-            let procedure = self.prepare_procedure(step, &reading.read);
-            let now_ms = step.now.wall_ms;
-            self.transact(step, partition, |p, txn| {
+            let procedure = self.prepare_procedure(turn, &reading.read);
+            let now_ms = turn.now.wall_ms;
+            self.transact(turn, partition, |p, txn| {
                 let found = p.read(txn, &reading.key, &reading.read, now_ms)?;
                 procedure.run(p, txn, found)
             })
         } else if let Some(view) = reading.merged_state.take_if(|_| reading.has_merged) {
             shown_clock.union(&view.clock);
-            self.found_in_merged(step, partition, reading, *view)
+            self.found_in_merged(turn, partition, reading, *view)
         } else {
             Ok(reading.take_local_result())
         };
@@ -126,7 +126,7 @@ impl Core {
         };
         let found = match found {
             Ok(found) => found,
-            Err(failure) => return step.out.push(pending.origin.fail(failure)),
+            Err(failure) => return turn.out.push(pending.origin.fail(failure)),
         };
         let result = Found { seen: has_session.then(|| Box::new(shown_clock.clone())), ..found };
         let PendingRequest { origin, deadline_ms, required_quorum, .. } = pending;
@@ -135,16 +135,16 @@ impl Core {
             let merged_clock = shown_clock;
             let write_back =
                 WriteBack { origin, deadline_ms, required_quorum, partition, result, merged_clock, declined_by };
-            return self.start_write_back(step, write_back);
+            return self.start_write_back(turn, write_back);
         }
         let answer = origin.answer(Answer::Found(Found { receipt: pending.receipt, ..result }));
-        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
+        self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer);
     }
 
     /// Returns all cells of the merged state, with the reply of the read's procedure.
     fn found_in_merged(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         reading: &mut PendingRead,
         view: KeyView,
@@ -152,10 +152,10 @@ impl Core {
         let is_own_state = !reading.omits_own_copy && view.digest() == reading.own_digest;
         let own = std::mem::take(&mut reading.local_result);
         let said = match &reading.read {
-            Read::Call(_) if !is_own_state => self.reply_from_merged(step, partition, reading, &view)?,
+            Read::Call(_) if !is_own_state => self.reply_from_merged(turn, partition, reading, &view)?,
             _ => own.said.clone(),
         };
-        let merged = view.found(step.now.wall_ms);
+        let merged = view.found(turn.now.wall_ms);
         // A few cells do not determine the key's type. If the merge did not change them, the local record does.
         let keeps_summary = is_own_state && matches!(reading.read, Read::Cells(_));
         Ok(if keeps_summary { Found { cells: merged.cells, ..own } } else { Found { said, ..merged } })
@@ -164,12 +164,12 @@ impl Core {
     /// Runs the read's procedure on the merged state, which is applied to this copy or an empty one, and rolled back.
     fn reply_from_merged(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         partition: PartitionId,
         reading: &PendingRead,
         view: &KeyView,
     ) -> Result<ByteString, Failure> {
-        let procedure = self.prepare_procedure(step, &reading.read);
+        let procedure = self.prepare_procedure(turn, &reading.read);
         let run = |local: &mut Partition, txn: &mut Txn<'_>| -> Result<(), RolledBack> {
             local.repair(txn, &view.state, &view.clock)?;
             Err(RolledBack(procedure.run(local, txn, Found::default()).map(|found| found.said)))
@@ -181,7 +181,7 @@ impl Core {
                 &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))),
             )
         } else {
-            self.transact(step, partition, run)
+            self.transact(turn, partition, run)
         };
         outcome.err().map_or(Err(Failure::NotUnderstood), |RolledBack(reply)| reply)
     }

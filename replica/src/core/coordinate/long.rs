@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use crate::core::coordinate::{QueuedRequest, Task};
-use crate::core::{Core, Origin, Step};
+use crate::core::{Core, Origin, TurnState};
 use crate::operation::{Exposure, Failure, Found, Operation, Request};
 use crate::partition::{WriteEnv, WriteOp};
 
 impl Core {
     /// Starts a write that has spent its budget again as a job.
-    pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
-        let env = WriteEnv { term: self.terms.label(task), ..self.env(step.now) };
+    pub(super) fn write_as_job(&mut self, turn: &TurnState<'_>, task: Task, request: Request) {
+        let env = WriteEnv { term: self.terms.label(task), ..self.env(turn.now) };
         let procedures = Arc::clone(&self.procedures);
-        let started_ms = step.now.mono_ms;
+        let started_ms = turn.now.mono_ms;
         let others = self.write_recipients(task).len();
         let has_zones = self.view.as_ref().is_some_and(|view| view.has_zones());
         self.start_job(
@@ -32,30 +32,36 @@ impl Core {
                 let copies = (1..others).map(|_| changes.clone()).collect();
                 Ok((written, changes, copies))
             },
-            move |core, step, request, outcome| match outcome.map(|it| {
-                it.and_then(|(written, changes, copies)| core.replicate(step, task, written, changes, copies))
+            move |core, turn, request, outcome| match outcome.map(|it| {
+                it.and_then(|(written, changes, copies)| core.replicate(turn, task, written, changes, copies))
             }) {
                 Some(Ok(())) => {}
-                Some(Err(failure)) => core.fail_or_forward(step, task.origin, request, failure),
-                None => core.restart_request(step, task, request, started_ms),
+                Some(Err(failure)) => core.fail_or_forward(turn, task.origin, request, failure),
+                None => core.restart_request(turn, task, request, started_ms),
             },
         );
     }
 
     /// Coordinates a read, with its local result if a job has computed that. Starts a job if the read is long.
-    pub(super) fn read_or_fail(&mut self, step: &mut Step<'_>, task: Task, request: Request, found: Option<Found>) {
+    pub(super) fn read_or_fail(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        task: Task,
+        request: Request,
+        found: Option<Found>,
+    ) {
         let Operation::Read(read) = request.operation else { return };
-        step.is_over_budget = false;
-        let Err((failure, key, read)) = self.coordinate_read(step, task, (request.key, read), found).map_err(|it| *it)
+        turn.is_over_budget = false;
+        let Err((failure, key, read)) = self.coordinate_read(turn, task, (request.key, read), found).map_err(|it| *it)
         else {
             return;
         };
-        if !step.is_over_budget {
+        if !turn.is_over_budget {
             let request = Request { key, operation: Operation::Read(read), ..request };
-            return self.fail_or_forward(step, task.origin, request, failure);
+            return self.fail_or_forward(turn, task.origin, request, failure);
         }
-        let procedure = self.prepare_procedure(step, &read);
-        let now = step.now;
+        let procedure = self.prepare_procedure(turn, &read);
+        let now = turn.now;
         self.start_job(
             task.partition,
             Request { key, operation: Operation::Read(read), ..request },
@@ -64,20 +70,20 @@ impl Core {
                 let found = partition.read(txn, &request.key, read, now.wall_ms)?;
                 procedure.run(partition, txn, found)
             },
-            move |core, step, request, outcome| match outcome {
-                Some(Ok(found)) => core.read_or_fail(step, task, request, Some(found)),
-                Some(Err(failure)) => core.fail_or_forward(step, task.origin, request, failure),
-                None => core.restart_request(step, task, request, now.mono_ms),
+            move |core, turn, request, outcome| match outcome {
+                Some(Ok(found)) => core.read_or_fail(turn, task, request, Some(found)),
+                Some(Err(failure)) => core.fail_or_forward(turn, task.origin, request, failure),
+                None => core.restart_request(turn, task, request, now.mono_ms),
             },
         );
     }
 
     /// Routes a request again whose job was discarded. A forwarded one keeps its deadline, because its sender does.
-    fn restart_request(&mut self, step: &mut Step<'_>, task: Task, request: Request, started_ms: u64) {
-        let from_ms = if matches!(task.origin, Origin::Client(_)) { step.now.mono_ms } else { started_ms };
+    fn restart_request(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request, started_ms: u64) {
+        let from_ms = if matches!(task.origin, Origin::Client(_)) { turn.now.mono_ms } else { started_ms };
         let deadline_ms = from_ms.saturating_add(task.timeout_ms);
-        if deadline_ms >= step.now.mono_ms {
-            self.dispatch(step, QueuedRequest { origin: task.origin, request, deadline_ms });
+        if deadline_ms >= turn.now.mono_ms {
+            self.dispatch(turn, QueuedRequest { origin: task.origin, request, deadline_ms });
         }
     }
 }

@@ -8,7 +8,7 @@ use crdt::rules::number;
 use crate::context::Context;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::durability::WaitFor;
-use crate::core::{Core, Now, Step};
+use crate::core::{Core, Now, TurnState};
 use crate::id::{Actor, Dot, NodeId};
 use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
@@ -117,14 +117,14 @@ impl Core {
     /// The failure, with the key and the read so that the caller can forward them.
     pub(super) fn coordinate_read(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         task: Task,
         (key, read): (Vec<u8>, Read),
         found: Option<Found>,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
         let Task { origin, partition, has_session, .. } = task;
         let me = self.me.node;
-        let now_ms = step.now.wall_ms;
+        let now_ms = turn.now.wall_ms;
         let owns = self.role_of(me, partition) == Part::Owner;
         let own = Holder { node: me, part: self.role_of(me, partition), medium: AckLevel::Memory };
         let can_answer = owns && self.can_be_read(task.partition);
@@ -136,17 +136,17 @@ impl Core {
         let omits_own_copy = owns && !can_answer;
         let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_quorum(task, own));
         let immediate = alone.or_else(|| {
-            self.quorum_with_forwarder(step, task, own, (&key, &read)).filter(|_| can_answer && !is_of_any_key)
+            self.quorum_with_forwarder(turn, task, own, (&key, &read)).filter(|_| can_answer && !is_of_any_key)
         });
         let may_be_job = match &read {
             Read::Cells(_) => false,
             Read::Call(call) => self.procedures.may_become_job(&call.0),
             _ => true,
         };
-        let budget = self.record_budget(step, partition).filter(|_| can_answer && may_be_job);
+        let budget = self.record_budget(turn, partition).filter(|_| can_answer && may_be_job);
         if let Some(receipt) = immediate {
-            let procedure = self.prepare_procedure(step, &read);
-            let found = self.transact_within(step, partition, budget, |p, txn| {
+            let procedure = self.prepare_procedure(turn, &read);
+            let found = self.transact_within(turn, partition, budget, |p, txn| {
                 if let Some(found) = found {
                     return Ok(found);
                 }
@@ -158,11 +158,11 @@ impl Core {
                 Ok(found) => Answer::Found(Found { receipt, seen, ..found }),
                 Err(failure) => return Err(Box::new((failure, key, read))),
             };
-            self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
+            self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
             return Ok(());
         }
-        let procedure = self.prepare_procedure(step, &read);
-        let local_read = self.transact_within(step, partition, budget, |p, txn| {
+        let procedure = self.prepare_procedure(turn, &read);
+        let local_read = self.transact_within(turn, partition, budget, |p, txn| {
             let state = |p: &Partition| (p.clock().clone(), p.minted());
             if omits_own_copy {
                 let nothing = Box::new(KeyView::empty(&key, &read));
@@ -185,7 +185,7 @@ impl Core {
             Ok(local_read) => local_read,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
-        let has_costly_view = can_answer && !is_of_any_key && self.should_compare_clocks(step, task, &key, &read);
+        let has_costly_view = can_answer && !is_of_any_key && self.should_compare_clocks(turn, task, &key, &read);
         let compares_clocks = is_of_any_key || has_costly_view;
         // Each node then answers with its clock.
         let own_digest = if compares_clocks { NO_DIGEST } else { own_digest };
@@ -210,7 +210,7 @@ impl Core {
             stand_in_clock,
             queried_nodes: Vec::new(),
             can_hedge: false,
-            started_ms: step.now.mono_ms,
+            started_ms: turn.now.mono_ms,
         };
         let ticket = self.new_ticket();
         let kept = reading.merged_state.as_ref().map_or(&reading.local_result.cells, |view| &view.state.cells);
@@ -218,31 +218,31 @@ impl Core {
         let reservation = Some(self.read_budget.reserve(kept_bytes + reading.local_result.said.0.len()));
         self.pending_requests.insert(
             ticket,
-            PendingRequest { reservation, ..task.into_pending(step, Awaited::Read(Box::new(reading))) },
+            PendingRequest { reservation, ..task.into_pending(turn, Awaited::Read(Box::new(reading))) },
         );
-        self.query_quorum(step, task, ticket);
+        self.query_quorum(turn, task, ticket);
         if counts {
-            self.count_response(step, me, ticket, AckLevel::Memory);
+            self.count_response(turn, me, ticket, AckLevel::Memory);
         } else if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             pending.declined_by.push(me);
-            self.try_finish(step, ticket);
+            self.try_finish(turn, ticket);
         }
         Ok(())
     }
 
-    fn should_compare_clocks(&self, step: &Step<'_>, task: Task, key: &[u8], read: &Read) -> bool {
+    fn should_compare_clocks(&self, turn: &TurnState<'_>, task: Task, key: &[u8], read: &Read) -> bool {
         let (Some(view), Some(local)) = (&self.view, self.partitions.get(task.partition)) else { return false };
         // A stand-in counts only with its state.
         let owners = view.replicas_on(task.route()).serving.iter().filter(|owner| view.alive.contains(owner)).count();
         !task.compares_states
             && owners >= task.required_quorum.nodes.into()
-            && local.has_costly_view(&Txn::new(step.store, &self.table), key, read)
+            && local.has_costly_view(&Txn::new(turn.store, &self.table), key, read)
     }
 
     /// Returns a receipt for this node and the forwarding one, if they agree and form a quorum.
     fn quorum_with_forwarder(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         task: Task,
         own: Holder,
         (key, read): (&[u8], &Read),
@@ -256,7 +256,7 @@ impl Core {
         if part != Part::Owner || !self.is_quorum(task, &receipt) {
             return None;
         }
-        let own_digest = self.transact_or_warn(step, task.partition, |p, txn| p.read_digest(txn, key, read));
+        let own_digest = self.transact_or_warn(turn, task.partition, |p, txn| p.read_digest(txn, key, read));
         (own_digest == Some(digest)).then_some(receipt)
     }
 
@@ -275,12 +275,12 @@ impl Core {
 
     pub(in crate::core) fn on_fetched(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, claimed_role): (NodeId, Part),
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
-        if self.on_checked(step, (from, claimed_role), ticket, state.as_ref().map(|(_, clock)| clock)) {
+        if self.on_checked(turn, (from, claimed_role), ticket, state.as_ref().map(|(_, clock)| clock)) {
             return;
         }
         let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
@@ -296,7 +296,7 @@ impl Core {
             // An owner has come into reach since the read began. Its answer would make the result count as whole,
             // though the stand-ins may have writes without those before them.
             if claimed_role == Part::Owner && !clock.has_all_of(&reading.stand_in_clock) {
-                return self.on_declined(step, from, ticket);
+                return self.on_declined(turn, from, ticket);
             }
             let has_owner = sees_owner || pending.receipt.nodes(Part::Owner).next().is_some();
             // Ignore this node's own later writes: a read must not see the commands that follow it.
@@ -323,10 +323,10 @@ impl Core {
                 reading.unmerged_clock.union(&theirs.clock);
             } else {
                 if reading.merged_state.is_none() {
-                    let txn = Txn::new(step.store, &self.table);
+                    let txn = Txn::new(turn.store, &self.table);
                     // Too large to be compared, or damaged.
                     let Ok(Some(own)) = local.view(&txn, &reading.key, &reading.read) else {
-                        return self.on_declined(step, from, ticket);
+                        return self.on_declined(turn, from, ticket);
                     };
                     reading.merged_state = Some(Box::new(own));
                 }
@@ -343,35 +343,35 @@ impl Core {
         let is_filling =
             sees_owner && self.view.as_ref().is_some_and(|it| it.replicas(partition).filling.contains(&from));
         if (their_digest == 0 && stands_in) || (claimed_role == Part::StandIn && !stands_in) || is_filling {
-            self.on_declined(step, from, ticket);
+            self.on_declined(turn, from, ticket);
         } else {
-            self.count_response(step, from, ticket, AckLevel::Memory);
+            self.count_response(turn, from, ticket, AckLevel::Memory);
         }
     }
 
     /// Ends a read that has its quorum.
-    pub(super) fn finish_read(&mut self, step: &mut Step<'_>, mut pending: PendingRequest) {
+    pub(super) fn finish_read(&mut self, turn: &mut TurnState<'_>, mut pending: PendingRequest) {
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         if !reading.queried_nodes.is_empty() {
-            self.hedges.record_latency(step.now.mono_ms.saturating_sub(reading.started_ms));
+            self.hedges.record_latency(turn.now.mono_ms.saturating_sub(reading.started_ms));
         }
         if reading.has_merged || !reading.nodes_ahead.is_empty() || !reading.unmerged_clock.is_empty() {
-            return self.finish_differing_read(step, pending);
+            return self.finish_differing_read(turn, pending);
         }
         let found = reading.take_local_result();
         let is_partial = may_be_partial(&reading.read, &found, &pending.receipt);
         let PendingRequest { origin, partition, required_quorum: need, receipt, .. } = pending;
         if is_partial {
-            return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
+            return turn.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
         }
         let answer = origin.answer(Answer::Found(Found { receipt, ..found }));
-        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
+        self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer);
     }
 
     /// Prepares the read's procedure call, if it has one.
-    pub(super) fn prepare_procedure(&mut self, step: &Step<'_>, read: &Read) -> ReadProcedure {
+    pub(super) fn prepare_procedure(&mut self, turn: &TurnState<'_>, read: &Read) -> ReadProcedure {
         let Read::Call(call) = read else { return ReadProcedure(None) };
-        ReadProcedure(Some((call.clone(), Arc::clone(&self.procedures), self.env(step.now))))
+        ReadProcedure(Some((call.clone(), Arc::clone(&self.procedures), self.env(turn.now))))
     }
 }
 

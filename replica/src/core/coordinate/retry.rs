@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
 use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
-use crate::core::{Action, Core, Origin, RetryPolicy, Step};
+use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -42,8 +42,8 @@ impl Core {
 
     /// Handles the exit of a node's process. Stops waiting for its final answers, except in partitions where it may
     /// have answered a non-retryable write.
-    pub(in crate::core) fn on_node_exit(&mut self, step: &mut Step<'_>, node: NodeId) {
-        self.promote_all(step);
+    pub(in crate::core) fn on_node_exit(&mut self, turn: &mut TurnState<'_>, node: NodeId) {
+        self.promote_all(turn);
         for pending in self.pending_requests.values_mut() {
             if let Awaited::Forwarded { to, write, retry_on_exit: if_ended @ Some(_), .. } = &mut pending.awaited
                 && *to == node
@@ -54,10 +54,10 @@ impl Core {
         let in_doubt = self.partitions_in_doubt();
         for pending in self.pending_requests.values_mut().filter(|pending| !in_doubt.contains(&pending.partition)) {
             if let Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } = &mut pending.awaited {
-                *until_ms = step.now.mono_ms;
+                *until_ms = turn.now.mono_ms;
             }
         }
-        self.expire_requests(step);
+        self.expire_requests(turn);
     }
 
     /// Records that a forwarded write was executed.
@@ -69,7 +69,7 @@ impl Core {
     /// Returns an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
     pub(super) fn retry_or_fail(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         ticket: Ticket,
         mut pending: PendingRequest,
     ) -> Option<QueuedRequest> {
@@ -81,7 +81,7 @@ impl Core {
         match pending.awaited {
             Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
                 let has_default_timeout = self.timeout_ms(&request) == self.settings.timeout_ms;
-                let mut request = with_time_left(step, *request, deadline_ms);
+                let mut request = with_time_left(turn, *request, deadline_ms);
                 // Noticing a silent node takes most of the default timeout. The first retry gets time of its own.
                 if has_default_timeout && matches!(origin, Origin::Client(_)) {
                     request.timeout_ms = request.timeout_ms.max(u32::try_from(self.settings.timeout_ms / 4 * 3).ok());
@@ -89,11 +89,11 @@ impl Core {
                 if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
                     self.retried_writes.insert(id);
                 }
-                let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
+                let deadline_ms = turn.now.mono_ms.saturating_add(self.timeout_ms(&request));
                 Some(QueuedRequest { origin, request, deadline_ms })
             }
             _ => {
-                self.finish_without_quorum(step, pending);
+                self.finish_without_quorum(turn, pending);
                 None
             }
         }

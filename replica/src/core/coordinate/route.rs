@@ -2,7 +2,7 @@
 
 use crate::core::coordinate::read::reads_any_key;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
-use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
+use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::layout::detours::Detour;
@@ -16,63 +16,63 @@ pub(super) fn slack_ms(timeout_ms: u64) -> u64 {
 }
 
 /// Reduces a forwarded request's timeout to its remaining time, for a retry.
-pub(super) fn with_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) -> Request {
+pub(super) fn with_time_left(turn: &TurnState<'_>, request: Request, deadline_ms: u64) -> Request {
     let timeout_ms = request.timeout_ms.map(|timeout_ms| {
-        let left_ms = deadline_ms.saturating_sub(step.now.mono_ms + slack_ms(timeout_ms.into()));
+        let left_ms = deadline_ms.saturating_sub(turn.now.mono_ms + slack_ms(timeout_ms.into()));
         u32::try_from(left_ms).unwrap_or(u32::MAX)
     });
     Request { timeout_ms, ..request }
 }
 
 impl Core {
-    pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, mut request: Request) {
+    pub(in crate::core) fn on_client(&mut self, turn: &mut TurnState<'_>, id: RequestId, mut request: Request) {
         self.normalize_locality(&mut request);
         if self.jobs.is_busy(request.partition) {
-            return self.jobs.queue_event(request.partition, Event::Client(id, request), step.now);
+            return self.jobs.queue_event(request.partition, Event::Client(id, request), turn.now);
         }
         let origin = Origin::Client(id);
         let Some(view) = self.view.clone() else {
-            return step.out.push(origin.fail(Failure::NotAnOwner));
+            return turn.out.push(origin.fail(Failure::NotAnOwner));
         };
-        let Some(request) = self.queue_or_admit(step, origin, request) else { return };
+        let Some(request) = self.queue_or_admit(turn, origin, request) else { return };
         let route @ Route { partition, locality } = request.route();
         if matches!(request.operation, Operation::Entropy) {
-            return step.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
+            return turn.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
         }
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
         let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         if is_keyed && let Some(Detour::Through(peer, _)) = view.detour(route) {
-            self.forward_as(step, origin, *peer, request, true);
+            self.forward_as(turn, origin, *peer, request, true);
             return;
         }
         let coordinator = if is_keyed { view.first_hop(route) } else { view.coordinator_for(partition, locality) };
         let substitute =
             coordinator.filter(|to| *to == self.me.node).and_then(|_| self.substitute_coordinator(&request));
         match substitute.or(coordinator) {
-            Some(to) if self.should_bypass(to, &request) => self.read_in_place_of(step, to, origin, request),
+            Some(to) if self.should_bypass(to, &request) => self.read_in_place_of(turn, to, origin, request),
             Some(to) if to == self.me.node && (is_keyed || self.can_be_read(route.partition)) => {
-                self.coordinate(step, origin, request, None);
+                self.coordinate(turn, origin, request, None);
             }
             // The coordinator knows every acknowledged write; this owner may receive one a moment later.
             Some(_) if !is_keyed && request.quorum.nodes == Some(1) && serves && self.can_be_read(route.partition) => {
-                self.coordinate(step, origin, request, None);
+                self.coordinate(turn, origin, request, None);
             }
             // A node with a partial copy must not answer a request about the whole partition.
             Some(to) if to == self.me.node => {
                 let others = view.replicas(partition).serving.iter().filter(|node| **node != to);
                 match others.copied().find(|node| view.alive.contains(node)) {
                     Some(other) => {
-                        self.forward(step, origin, other, request);
+                        self.forward(turn, origin, other, request);
                     }
-                    None => step.out.push(origin.fail(Failure::NotAnOwner)),
+                    None => turn.out.push(origin.fail(Failure::NotAnOwner)),
                 }
             }
             Some(to) => {
                 let may_be_hedged = matches!(request.operation, Operation::Read(_)) && self.can_replace(to, route);
-                let ticket = self.forward(step, origin, to, request);
+                let ticket = self.forward(turn, origin, to, request);
                 if may_be_hedged {
-                    self.hedges.start(ticket, step.now.mono_ms);
+                    self.hedges.start(ticket, turn.now.mono_ms);
                 }
             }
             None => {
@@ -80,18 +80,24 @@ impl Core {
                 let needed = replicas.majority();
                 let silent = replicas.serving.clone();
                 let answered = Vec::new();
-                step.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
+                turn.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
             }
         }
     }
 
     /// Forwards a request to the coordinator that its sender cannot reach.
-    pub(in crate::core) fn on_detour(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket, request: Request) {
+    pub(in crate::core) fn on_detour(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        from: NodeId,
+        ticket: Ticket,
+        request: Request,
+    ) {
         match self.view.as_ref().and_then(|view| view.first_hop(request.route())) {
             Some(to) if to != self.me.node => {
-                _ = self.forward(step, Origin::Node(from, ticket, request.partition), to, request)
+                _ = self.forward(turn, Origin::Node(from, ticket, request.partition), to, request)
             }
-            _ => self.on_forward(step, from, ticket, request, None),
+            _ => self.on_forward(turn, from, ticket, request, None),
         }
     }
 
@@ -100,7 +106,7 @@ impl Core {
     /// node that it would ask itself.
     pub(in crate::core) fn on_forward(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         ticket: Ticket,
         mut request: Request,
@@ -111,7 +117,7 @@ impl Core {
             return self.jobs.queue_event(
                 request.partition,
                 Event::Peer(from, Message::Forward(ticket, request)),
-                step.now,
+                turn.now,
             );
         }
         let origin = Origin::Node(from, ticket, request.partition);
@@ -120,7 +126,7 @@ impl Core {
         // Relayed requests are kept in order like those of local clients.
         let is_relay = self.role_of(self.me.node, partition) == Part::StandIn;
         let request = if is_relay || self.is_taking_over(route) {
-            self.queue_or_admit(step, origin, request)
+            self.queue_or_admit(turn, origin, request)
         } else {
             Some(request)
         };
@@ -137,12 +143,12 @@ impl Core {
         if let Some(to) = skipped.or_else(|| self.substitute_coordinator(&request)).or_else(|| relays.then(next_hop)?) {
             // The shrinking timeout ends a loop between two nodes that rank the owners differently.
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
-            self.forward(step, origin, to, Request { timeout_ms, ..request });
+            self.forward(turn, origin, to, Request { timeout_ms, ..request });
         // A node with a partial copy must not answer a request about the whole partition.
         } else if coordinates && (is_keyed || self.can_be_read(route.partition)) {
-            self.coordinate(step, origin, request, share.map(|share| (from, share)));
+            self.coordinate(turn, origin, request, share.map(|share| (from, share)));
         } else {
-            step.out.push(origin.fail(Failure::NotAnOwner));
+            turn.out.push(origin.fail(Failure::NotAnOwner));
         }
     }
 
@@ -211,14 +217,14 @@ impl Core {
         self.next_owner(route, after).or_else(|| owners.find(is_elsewhere).copied())
     }
 
-    pub(super) fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, request: Request) -> Ticket {
-        self.forward_as(step, origin, to, request, false)
+    pub(super) fn forward(&mut self, turn: &mut TurnState<'_>, origin: Origin, to: NodeId, request: Request) -> Ticket {
+        self.forward_as(turn, origin, to, request, false)
     }
 
     /// On a detour this node takes no part in the quorum, as it has no link to the coordinator.
     fn forward_as(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         origin: Origin,
         to: NodeId,
         mut request: Request,
@@ -253,18 +259,18 @@ impl Core {
         if !is_read {
             self.last_write_forwarded[usize::from(partition.number())] = ticket;
         }
-        let own = if is_detour { None } else { self.own_digest(step, &request) };
+        let own = if is_detour { None } else { self.own_digest(turn, &request) };
         // The reply will be about as large.
         let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
-        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
+        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
             None if is_detour => Message::Detour(ticket, request),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
             None => Message::Forward(ticket, request),
         };
-        self.bundles.send_before(partition, step.out);
-        step.out.push(Action::Send(to, message));
+        self.bundles.send_before(partition, turn.out);
+        turn.out.push(Action::Send(to, message));
         ticket
     }
 
@@ -281,7 +287,7 @@ impl Core {
     }
 
     /// Returns the digest and size of the local result of a read, if this node counts towards the quorum.
-    fn own_digest(&mut self, step: &mut Step<'_>, request: &Request) -> Option<(u64, usize)> {
+    fn own_digest(&mut self, turn: &mut TurnState<'_>, request: &Request) -> Option<(u64, usize)> {
         let Operation::Read(read) = &request.operation else { return None };
         let partition = request.partition;
         let owns = self.role_of(self.me.node, partition) == Part::Owner;
@@ -289,11 +295,17 @@ impl Core {
         if !counts || reads_any_key(&request.key, read) {
             return None;
         }
-        self.transact_or_warn(step, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
+        self.transact_or_warn(turn, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
     }
 
-    pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
-        self.promote(step, ticket);
+    pub(in crate::core) fn on_forwarded(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        by: NodeId,
+        ticket: Ticket,
+        answer: Answer,
+    ) {
+        self.promote(turn, ticket);
         let Some(pending) = self.pending_requests.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);
@@ -306,16 +318,22 @@ impl Core {
         };
         match (next, pending.awaited) {
             (Some(next), Awaited::Forwarded { read: Some(request), .. }) => {
-                let request = with_time_left(step, *request, pending.deadline_ms);
-                self.forward(step, pending.origin, next, request);
+                let request = with_time_left(turn, *request, pending.deadline_ms);
+                self.forward(turn, pending.origin, next, request);
             }
-            _ => step.out.push(pending.origin.relay(by, answer.restore_from_wire(by))),
+            _ => turn.out.push(pending.origin.relay(by, answer.restore_from_wire(by))),
         }
     }
 
     /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record or this
     /// copy is unreadable, or to the next stand-in if this one is full.
-    pub(super) fn fail_or_forward(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
+    pub(super) fn fail_or_forward(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        origin: Origin,
+        request: Request,
+        failure: Failure,
+    ) {
         let partition = request.partition;
         // A local client's request may also go to an owner earlier in the preference list.
         let earlier_owner = || {
@@ -333,12 +351,12 @@ impl Core {
             }
             _ => None,
         };
-        let Some(next) = next else { return step.out.push(origin.fail(failure)) };
+        let Some(next) = next else { return turn.out.push(origin.fail(failure)) };
         if matches!(failure, Failure::Store(_)) {
             // The scrub finds the damage and starts its repair.
             self.start_scrub();
         }
-        self.forward(step, origin, next, request);
+        self.forward(turn, origin, next, request);
     }
 
     /// Returns the stand-in after this node.

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use crate::context::Context;
 use crate::core::durability::WaitFor;
-use crate::core::{Core, Origin, Step, TICK_MS};
+use crate::core::{Core, Origin, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
 use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt, Route};
@@ -66,60 +66,60 @@ impl Core {
     }
 
     /// Keeps a request until this node has caught up, and requests peer clocks.
-    pub(super) fn park(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    pub(super) fn park(&mut self, turn: &mut TurnState<'_>, origin: Origin, request: Request) {
         let partition = request.partition;
-        let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
+        let deadline_ms = turn.now.mono_ms.saturating_add(self.timeout_ms(&request));
         let parked = self.parked_requests.entry(partition).or_default();
         parked.push(QueuedRequest { origin, request, deadline_ms });
         if parked.len() == 1 {
-            self.request_peer_clocks(step, partition);
+            self.request_peer_clocks(turn, partition);
         }
     }
 
     /// Answers a write-back read once a quorum has its result.
-    pub(super) fn start_write_back(&mut self, step: &mut Step<'_>, write_back: WriteBack) {
+    pub(super) fn start_write_back(&mut self, turn: &mut TurnState<'_>, write_back: WriteBack) {
         let partition = write_back.partition;
         self.pending_write_backs.entry(partition).or_default().push(write_back);
-        self.try_finish_write_backs(step, partition);
+        self.try_finish_write_backs(turn, partition);
     }
 
-    fn request_peer_clocks(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn request_peer_clocks(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone().filter(|_| !self.is_in_step(partition)) else { return };
         if let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.is_far_behind()) {
             // The node that was asked before may have failed.
-            local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
+            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
         }
         let me = self.me.node;
         for node in self.candidates(partition.into()).into_iter().filter(|node| *node != me) {
-            self.send_clock(step, &view, partition, node, true);
+            self.send_clock(turn, &view, partition, node, true);
         }
     }
 
     /// Resumes the partition's waiting requests that can proceed now.
-    pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(in crate::core) fn resume_waiters(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         if !self.deferred_patches.is_empty() {
-            self.resume_patches(step, partition);
+            self.resume_patches(turn, partition);
         }
         if !self.terms.is_idle() {
-            self.resume_terms(step, partition);
+            self.resume_terms(turn, partition);
         }
         if !self.lagging_reads.is_empty() {
-            self.resume_lagging_reads(step, partition);
+            self.resume_lagging_reads(turn, partition);
         }
         if !self.pending_write_backs.is_empty() {
-            self.try_finish_write_backs(step, partition);
+            self.try_finish_write_backs(turn, partition);
         }
         if self.parked_requests.is_empty() || self.is_in_step(partition) {
             return;
         }
         for parked in self.parked_requests.remove(&partition).unwrap_or_default() {
             if !self.must_park(&parked.request) {
-                self.dispatch(step, parked);
-            } else if parked.deadline_ms <= step.now.mono_ms {
+                self.dispatch(turn, parked);
+            } else if parked.deadline_ms <= turn.now.mono_ms {
                 let local = self.partitions.get(partition);
                 let missing = parked.request.session.as_ref().zip(local);
                 let missing = missing.map_or(0, |(session, local)| local.clock().lacking(session).events());
-                step.out.push(parked.origin.fail(Failure::Behind { missing }));
+                turn.out.push(parked.origin.fail(Failure::Behind { missing }));
             } else {
                 self.parked_requests.entry(partition).or_default().push(parked);
             }
@@ -127,16 +127,16 @@ impl Core {
     }
 
     /// Fails the requests that have timed out, and requests peer clocks again for the rest.
-    pub(in crate::core) fn resume_all_waiters(&mut self, step: &mut Step<'_>) {
-        self.restart_waiting_for_terms(step);
+    pub(in crate::core) fn resume_all_waiters(&mut self, turn: &mut TurnState<'_>) {
+        self.restart_waiting_for_terms(turn);
         for partition in self.partitions_with_waiters() {
             if self.is_in_step(partition) {
-                self.wait_for_step(step, partition);
+                self.wait_for_step(turn, partition);
             }
-            self.resume_waiters(step, partition);
+            self.resume_waiters(turn, partition);
         }
         for partition in self.partitions_with_waiters() {
-            self.request_peer_clocks(step, partition);
+            self.request_peer_clocks(turn, partition);
         }
     }
 
@@ -151,39 +151,39 @@ impl Core {
 
     /// A step ends by itself, so the time that it takes does not count against a local client's timeout. A node that has
     /// forwarded a request keeps its own deadline.
-    fn wait_for_step(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn wait_for_step(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(parked) = self.parked_requests.get_mut(&partition) else { return };
         for parked in parked.iter_mut().filter(|parked| matches!(parked.origin, Origin::Client(_))) {
             let timeout_ms = parked.request.timeout_ms.map_or(self.settings.timeout_ms, u64::from);
-            parked.deadline_ms = step.now.mono_ms.saturating_add(timeout_ms);
+            parked.deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms);
         }
-        let is_late = |parked: &mut QueuedRequest| parked.deadline_ms < step.now.mono_ms;
+        let is_late = |parked: &mut QueuedRequest| parked.deadline_ms < turn.now.mono_ms;
         for QueuedRequest { origin, request, .. } in parked.extract_if(.., is_late).collect::<Vec<_>>() {
-            step.out.push(origin.fail(self.no_quorum(partition, request.quorum.need(1), Vec::new(), false)));
+            turn.out.push(origin.fail(self.no_quorum(partition, request.quorum.need(1), Vec::new(), false)));
         }
     }
 
     /// Routes all parked requests again, since their coordinator may have changed.
-    pub(in crate::core) fn reroute_waiters(&mut self, step: &mut Step<'_>) {
-        self.restart_waiting_for_terms(step);
+    pub(in crate::core) fn reroute_waiters(&mut self, turn: &mut TurnState<'_>) {
+        self.restart_waiting_for_terms(turn);
         for parked in std::mem::take(&mut self.parked_requests).into_values().flatten() {
-            self.dispatch(step, parked);
+            self.dispatch(turn, parked);
         }
     }
 
     /// Restarts a request with its remaining time.
-    pub(super) fn dispatch(&mut self, step: &mut Step<'_>, parked: QueuedRequest) {
+    pub(super) fn dispatch(&mut self, turn: &mut TurnState<'_>, parked: QueuedRequest) {
         let QueuedRequest { origin, request, deadline_ms } = parked;
-        let left_ms = deadline_ms.saturating_sub(step.now.mono_ms);
+        let left_ms = deadline_ms.saturating_sub(turn.now.mono_ms);
         let timeout_ms = Some(u32::try_from(left_ms).unwrap_or(u32::MAX));
         let request = Request { timeout_ms, ..request };
         match origin {
-            Origin::Client(id) => self.on_client(step, id, request),
-            Origin::Node(from, ticket, _) => self.on_forward(step, from, ticket, request, None),
+            Origin::Client(id) => self.on_client(turn, id, request),
+            Origin::Node(from, ticket, _) => self.on_forward(turn, from, ticket, request, None),
         }
     }
 
-    fn try_finish_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn try_finish_write_backs(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         for write_back in self.pending_write_backs.remove(&partition).unwrap_or_default() {
             let route = Route { partition, locality: write_back.required_quorum.locality };
@@ -210,15 +210,15 @@ impl Core {
             match replicas.verdict(write_back.required_quorum, &receipt, &possible) {
                 QuorumState::Reached => {
                     let answer = write_back.origin.answer(Answer::Found(Found { receipt, ..write_back.result }));
-                    self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
+                    self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer);
                 }
-                QuorumState::Waiting if write_back.deadline_ms > step.now.mono_ms => {
+                QuorumState::Waiting if write_back.deadline_ms > turn.now.mono_ms => {
                     self.pending_write_backs.entry(partition).or_default().push(write_back);
                 }
                 _ => {
                     let failure =
                         self.no_quorum(partition, write_back.required_quorum, receipt.all().into_vec(), false);
-                    step.out.push(write_back.origin.fail(failure));
+                    turn.out.push(write_back.origin.fail(failure));
                 }
             }
         }

@@ -16,7 +16,7 @@ use self::votes::Voter;
 use crate::context::Context;
 use crate::core::coordinate::session::PULL_TIMEOUT_MS;
 use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest, Task};
-use crate::core::{Action, Core, Origin, Step};
+use crate::core::{Action, Core, Origin, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Message;
 use crate::message::term::{Ballot, Promise, TermBody, TermMessage};
@@ -121,87 +121,87 @@ impl Core {
     }
 
     /// Returns a request that can be executed now, and otherwise keeps it until a term has begun.
-    pub(super) fn await_term(&mut self, step: &mut Step<'_>, task: Task, request: Request) -> Option<Request> {
+    pub(super) fn await_term(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request) -> Option<Request> {
         let route = task.route();
         let is_keyed = matches!(request.operation, Operation::Read(_) | Operation::Write(_));
         let mut waits = is_keyed && self.terms.holds_requests(route);
         if task.is_in_term && !waits {
-            self.prepare(step, route);
+            self.prepare(turn, route);
             waits = !self.has_promises(route, task.required_quorum);
         }
         if !waits {
             return Some(request);
         }
-        let deadline_ms = step.now.mono_ms.saturating_add(task.timeout_ms);
+        let deadline_ms = turn.now.mono_ms.saturating_add(task.timeout_ms);
         self.terms.waiting.entry(route).or_default().push(QueuedRequest { origin: task.origin, request, deadline_ms });
         None
     }
 
     /// Begins a term unless this node has one, and asks for the promises and events that it lacks.
-    fn prepare(&mut self, step: &mut Step<'_>, route: Route) {
+    fn prepare(&mut self, turn: &mut TurnState<'_>, route: Route) {
         if self.current_term(route).is_none() {
             // The time keeps the numbers rising where all owners are new.
-            let number = step.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
-            self.give_promise(step, route, self.me.node, number);
+            let number = turn.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
+            self.give_promise(turn, route, self.me.node, number);
             self.terms.own.insert(route, Term { number, promises: BTreeMap::new(), next_prepare_ms: 0 });
         }
         let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
-        if step.now.mono_ms < term.next_prepare_ms {
+        if turn.now.mono_ms < term.next_prepare_ms {
             return;
         }
-        term.next_prepare_ms = step.now.mono_ms + PREPARE_AGAIN_MS;
+        term.next_prepare_ms = turn.now.mono_ms + PREPARE_AGAIN_MS;
         let number = term.number;
         let others = view.replicas_on(route).all().filter(|node| *node != self.me.node && view.alive.contains(node));
         let clocks: Vec<_> = others.map(|node| (node, term.promises.get(&node).map(|it| it.clock.clone()))).collect();
         for (node, clock) in clocks {
             match clock {
-                Some(clock) => self.pull_if_lacking(step, route.partition, node, &clock),
-                None => self.send_after_promise(step, route.partition, send(node, route, TermBody::Prepare(number))),
+                Some(clock) => self.pull_if_lacking(turn, route.partition, node, &clock),
+                None => self.send_after_promise(turn, route.partition, send(node, route, TermBody::Prepare(number))),
             }
         }
     }
 
-    fn pull_if_lacking(&mut self, step: &mut Step<'_>, partition: PartitionId, from: NodeId, clock: &Context) {
+    fn pull_if_lacking(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, from: NodeId, clock: &Context) {
         let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.clock().has_all_of(clock)) else {
             return;
         };
         if !local.is_far_behind() {
-            local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
+            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
         }
         if local.can_pull() && local.cluster.is_replica {
-            self.pull(step, partition, from);
+            self.pull(turn, partition, from);
         }
     }
 
     pub(in crate::core) fn on_term_message(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         message: TermMessage,
     ) {
         let route = Route { partition, locality: if message.is_in_zone { Locality::Zone } else { Locality::Cluster } };
         match message.body {
-            TermBody::Prepare(term) => self.on_prepare(step, from, route, term),
-            TermBody::Promise(promise) => self.on_promise(step, from, route, promise),
+            TermBody::Prepare(term) => self.on_prepare(turn, from, route, term),
+            TermBody::Promise(promise) => self.on_promise(turn, from, route, promise),
             TermBody::Refuse { term, latest } => {
                 self.terms.voter.note_term(partition, latest);
                 if self.terms.own.get(&route).is_some_and(|own| own.number == term) {
                     self.terms.own.remove(&route);
                 }
             }
-            TermBody::Ballot(ballot) => self.on_ballot(step, from, route, ballot),
+            TermBody::Ballot(ballot) => self.on_ballot(turn, from, route, ballot),
             TermBody::Revoked { ticket, promise } => {
                 if self.terms.own.get(&route).and_then(|own| own.promises.get(&from)).is_some_and(|it| it.id == promise)
                 {
                     self.terms.own.remove(&route);
                 }
-                self.on_declined(step, from, ticket);
+                self.on_declined(turn, from, ticket);
             }
         }
     }
 
-    fn on_promise(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, promise: Promise) {
+    fn on_promise(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, promise: Promise) {
         let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
         // Under another layout, or without its copy, an owner may lack what it has voted for.
         let has_its_votes = promise.placement == view.placement
@@ -209,12 +209,18 @@ impl Core {
         if promise.term == term.number && has_its_votes && !term.promises.contains_key(&from) {
             let clock = promise.clock.clone();
             term.promises.insert(from, promise);
-            self.pull_if_lacking(step, route.partition, from, &clock);
+            self.pull_if_lacking(turn, route.partition, from, &clock);
         }
     }
 
     /// Asks for the votes on a call whose delta, if it has one, ends with this event and has been sent.
-    pub(super) fn collect_votes(&mut self, step: &mut Step<'_>, task: Task, written: Written, last_event: Option<Dot>) {
+    pub(super) fn collect_votes(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        task: Task,
+        written: Written,
+        last_event: Option<Dot>,
+    ) {
         let route = task.route();
         let ticket = self.new_ticket();
         let mut declined_by = self.write_recipients(task).into_vec();
@@ -224,43 +230,43 @@ impl Core {
                 (None, Some(clock)) if promise.is_serving => clock.clone(),
                 _ => last_event.into_iter().collect(),
             };
-            step.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, needs })));
+            turn.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, needs })));
             declined_by.retain(|other| *other != node);
         }
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
-        let pending = task.into_pending(step, Awaited::Write(Box::new(written)));
+        let pending = task.into_pending(turn, Awaited::Write(Box::new(written)));
         self.pending_requests.insert(ticket, PendingRequest { reservation, declined_by, ..pending });
-        self.vote(step, route.partition, self.me.node, ticket);
+        self.vote(turn, route.partition, self.me.node, ticket);
     }
 
     /// Casts the votes and starts the requests that can proceed now.
-    pub(super) fn resume_terms(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(super) fn resume_terms(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         for route in routes_of(partition) {
-            self.decide_ballots(step, route);
+            self.decide_ballots(turn, route);
             let Some(first) = self.terms.waiting.get(&route).and_then(|waiting| waiting.first()) else { continue };
             if self.term_quorum(&first.request).is_none_or(|need| self.has_promises(route, need)) {
                 for queued in self.terms.waiting.remove(&route).unwrap_or_default() {
-                    self.dispatch(step, queued);
+                    self.dispatch(turn, queued);
                 }
             }
         }
     }
 
     /// Fails the waiting requests that have timed out, and routes the others again, which asks again for what they lack.
-    pub(super) fn restart_waiting_for_terms(&mut self, step: &mut Step<'_>) {
-        self.watch_ballots(step);
+    pub(super) fn restart_waiting_for_terms(&mut self, turn: &mut TurnState<'_>) {
+        self.watch_ballots(turn);
         for queued in std::mem::take(&mut self.terms.waiting).into_values().flatten() {
-            if queued.deadline_ms > step.now.mono_ms {
-                self.dispatch(step, queued);
+            if queued.deadline_ms > turn.now.mono_ms {
+                self.dispatch(turn, queued);
             } else {
-                self.fail_without_term(step, queued.origin, &queued.request);
+                self.fail_without_term(turn, queued.origin, &queued.request);
             }
         }
     }
 
-    fn fail_without_term(&self, step: &mut Step<'_>, origin: Origin, request: &Request) {
+    fn fail_without_term(&self, turn: &mut TurnState<'_>, origin: Origin, request: &Request) {
         let need = self.term_quorum(request).unwrap_or(request.quorum.need(1));
         let answered = [self.me.node].into_iter().chain(self.voters(request.route()).map(|(node, _)| node));
-        step.out.push(origin.fail(self.no_quorum(request.partition, need, answered.collect(), false)));
+        turn.out.push(origin.fail(self.no_quorum(request.partition, need, answered.collect(), false)));
     }
 }

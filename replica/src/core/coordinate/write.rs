@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::replicate::{Ack, estimated_bytes};
-use crate::core::{Action, Core, Origin, Step};
+use crate::core::{Action, Core, Origin, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::{Change, Delivery, IncarnationLimit, Message, Ticket};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
@@ -26,7 +26,7 @@ impl Core {
     /// The reason why the write was refused. Nothing was changed.
     pub(super) fn coordinate_write(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         task: Task,
         key: &[u8],
         write: &Write,
@@ -37,7 +37,7 @@ impl Core {
         }
         // Other replicas would reject this write, and every later one to the cell.
         let local = self.partitions.get(partition);
-        if local.is_some_and(|local| write.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.cluster.roster))) {
+        if local.is_some_and(|local| write.exceeds(&IncarnationLimit::at(turn.now.wall_ms, &local.cluster.roster))) {
             let why = "BADCONTEXT the context names an incarnation that cannot have started: read the key again";
             return Err(Failure::Application(why.as_bytes().into()));
         }
@@ -56,13 +56,13 @@ impl Core {
         let env = WriteEnv {
             is_blind: !self.is_readable_owner(task.partition),
             term: self.terms.label(task),
-            ..self.env(step.now)
+            ..self.env(turn.now)
         };
         let procedures = Arc::clone(&self.procedures);
         let op = WriteOp { write, env, procedures: procedures.as_ref() };
         let may_be_job = !env.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
-        let budget = self.record_budget(step, partition).filter(|_| may_be_job);
-        let outcome = self.transact_within(step, partition, budget, |p, txn| {
+        let budget = self.record_budget(turn, partition).filter(|_| may_be_job);
+        let outcome = self.transact_within(turn, partition, budget, |p, txn| {
             if let Write::Call(call) = write {
                 txn.check_budget(call.0.len() as u64 / CALL_BYTES_PER_RECORD)?;
             }
@@ -81,14 +81,14 @@ impl Core {
         });
         self.refused_hint_count += u64::from(matches!(outcome, Err(Failure::StandInFull { .. })));
         let (written, changes) = outcome?;
-        self.replicate(step, task, written, changes, Vec::new())
+        self.replicate(turn, task, written, changes, Vec::new())
     }
 
     /// Sends the delta of an applied write to the other replicas, and answers once a quorum has it. A job has made
     /// `copies` of it beforehand.
     pub(super) fn replicate(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         mut task: Task,
         mut written: Written,
         changes: Vec<Change>,
@@ -103,7 +103,7 @@ impl Core {
         debug_assert!(changes.iter().all(is_applied), "a delta has only this node's own applied events");
         let minted = local.map_or(0, |local| local.minted());
         if minted > MAX_RUN_EVENTS / 2 && !std::mem::replace(&mut self.needs_incarnation, true) {
-            step.out.push(Action::Amnesia(None));
+            turn.out.push(Action::Amnesia(None));
         }
         // A node with a partial copy cannot know that there was nothing to change.
         if changes.is_empty() && !self.is_readable_owner(task.partition) {
@@ -115,12 +115,12 @@ impl Core {
         let ack_level = self.granted_ack_level(requested);
         let until = self.ack_condition(ack_level, seq);
         let others = self.write_recipients(task);
-        self.bundles.send_before(partition, step.out);
+        self.bundles.send_before(partition, turn.out);
         let needs = if changes.is_empty() { Residual::default() } else { self.take_delta_needs(partition) };
         let delta = |delivery, changes| Message::OrderedDelta(partition, delivery, needs.clone(), changes);
         if !changes.is_empty() && self.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.zone_lag_samples.record_delta(&changes);
-            self.send_to_other_zones(step, task.route(), &needs, &changes);
+            self.send_to_other_zones(turn, task.route(), &needs, &changes);
         }
         let is_reachable = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
         // A node that is down misses the delta, so a sloppy quorum must not wait for it if it returns.
@@ -132,9 +132,9 @@ impl Core {
             let last_event = changes.last().map(|change| change.dot);
             let all = copies.into_iter().chain(std::iter::repeat_n(changes, others.len()));
             for (node, changes) in others.into_iter().zip(all).filter(|_| last_event.is_some()) {
-                step.out.push(Action::Send(node, delta(Delivery::UNACKNOWLEDGED, changes)));
+                turn.out.push(Action::Send(node, delta(Delivery::UNACKNOWLEDGED, changes)));
             }
-            self.collect_votes(step, task, written, last_event);
+            self.collect_votes(turn, task, written, last_event);
             return Ok(());
         }
         // Previous owners that may still be serving get no delta, but a strict write waits for them.
@@ -143,7 +143,7 @@ impl Core {
             // If nothing changed, the receipt names the node that decided so.
             let part = self.role_of(self.me.node, partition);
             written.receipt = Receipt { holders: vec![Holder { node: self.me.node, part, medium: ack_level }] };
-            self.emit_after(step, until, origin.answer(Answer::Written(written)));
+            self.emit_after(turn, until, origin.answer(Answer::Written(written)));
             return Ok(());
         }
         // Deltas are sent in parallel with the local flush.
@@ -154,7 +154,7 @@ impl Core {
             && estimated_bytes(&changes) < LARGE_DELTA_BYTES
         {
             for node in others.into_iter().filter(|node| *node != ack_to) {
-                step.out.push(Action::Send(
+                turn.out.push(Action::Send(
                     node,
                     delta(Delivery::AcknowledgeTo(ack_to, ticket, requested), changes.clone()),
                 ));
@@ -164,10 +164,10 @@ impl Core {
                 let part = self.role_of(self.me.node, partition);
                 written.receipt.record(Holder { node: self.me.node, part, medium: ack_level });
             }
-            step.out
+            turn.out
                 .push(Action::Send(ack_to, delta(Delivery::Written(ticket, requested, Box::new(written)), changes)));
             if !is_durable {
-                self.acknowledge_write(step, partition, Ack { to: ack_to, ticket, level: requested });
+                self.acknowledge_write(turn, partition, Ack { to: ack_to, ticket, level: requested });
             }
             return Ok(());
         }
@@ -175,13 +175,13 @@ impl Core {
         let rest = std::iter::repeat_n(changes, others.len().saturating_sub(copies.len()));
         let deltas =
             copies.into_iter().chain(rest).map(|changes| delta(Delivery::Acknowledge(ticket, requested), changes));
-        step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
+        turn.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
         let awaited = Awaited::Write(Box::new(written));
-        let pending = PendingRequest { reservation, declined_by, ..task.into_pending(step, awaited) };
+        let pending = PendingRequest { reservation, declined_by, ..task.into_pending(turn, awaited) };
         assert!(self.pending_requests.insert(ticket, pending).is_none(), "a ticket names one request");
         // Last, because this node's own acknowledgement may already complete the pending request.
-        self.acknowledge_write(step, partition, Ack { to: self.me.node, ticket, level: requested });
+        self.acknowledge_write(turn, partition, Ack { to: self.me.node, ticket, level: requested });
         Ok(())
     }
 
@@ -217,12 +217,12 @@ impl Core {
     /// Handles the result of a forwarded write.
     pub(in crate::core) fn on_written(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         (ticket, partition): (Ticket, PartitionId),
         mut written: Box<Written>,
     ) {
-        self.promote(step, ticket);
+        self.promote(turn, ticket);
         let holders = std::mem::take(&mut written.receipt.holders);
         if let Some(pending) = self.pending_requests.get_mut(&ticket)
             && matches!(pending.awaited, Awaited::Forwarded { to, read: None, .. } if to == from)
@@ -231,7 +231,7 @@ impl Core {
             self.record_executed(partition, ticket);
         }
         for holder in holders {
-            self.on_write_ack(step, holder.node, ticket, holder.medium, None);
+            self.on_write_ack(turn, holder.node, ticket, holder.medium, None);
         }
     }
 
@@ -247,7 +247,7 @@ impl Core {
     /// this node's placement, because new owners may have bootstrapped from that node's earlier state.
     pub(in crate::core) fn on_write_ack(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         by: NodeId,
         ticket: Ticket,
         ack_level: AckLevel,
@@ -258,13 +258,13 @@ impl Core {
                 .bundles
                 .index_of(by)
                 .into_iter()
-                .for_each(|by| self.count_queued_ack(step, by, ticket, ack_level));
+                .for_each(|by| self.count_queued_ack(turn, by, ticket, ack_level));
         };
         match placement.filter(|theirs| pending.required_quorum.is_strict && *theirs != pending.placement_digest) {
             // A replica's acknowledgement of a forwarded write may arrive before the coordinator's result.
             _ if !matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. }) => {}
             Some(theirs) => pending.other_layout_acks.push((by, theirs, ack_level)),
-            None => self.count_response(step, by, ticket, ack_level),
+            None => self.count_response(turn, by, ticket, ack_level),
         }
     }
 
@@ -272,19 +272,19 @@ impl Core {
     /// from that node would miss the write.
     pub(in crate::core) fn on_delta_waiting(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         by: NodeId,
         ticket: Ticket,
         level: AckLevel,
     ) {
-        self.promote(step, ticket);
+        self.promote(turn, ticket);
         let is_sloppy_write = |pending: &&mut PendingRequest| {
             !pending.required_quorum.is_strict
                 && matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. })
         };
         if let Some(pending) = self.pending_requests.get_mut(&ticket).filter(is_sloppy_write) {
             pending.waiting_acks.push((by, level));
-            self.try_finish(step, ticket);
+            self.try_finish(turn, ticket);
         }
     }
 
@@ -297,13 +297,13 @@ impl Core {
         !pending.waiting_acks.is_empty() && self.candidates(pending.route()).iter().all(has_answered)
     }
 
-    pub(super) fn count_waiting_acks(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+    pub(super) fn count_waiting_acks(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         let acks = self.pending_requests.get_mut(&ticket).map(|pending| std::mem::take(&mut pending.waiting_acks));
-        acks.into_iter().flatten().for_each(|(by, level)| self.count_response(step, by, ticket, level));
+        acks.into_iter().flatten().for_each(|(by, level)| self.count_response(turn, by, ticket, level));
     }
 
     /// Moves pending strict writes to the current placement. Only acknowledgements given under it count.
-    pub(in crate::core) fn rebind_strict_writes(&mut self, step: &mut Step<'_>) {
+    pub(in crate::core) fn rebind_strict_writes(&mut self, turn: &mut TurnState<'_>) {
         let Some(placement) = self.view.as_ref().map(|view| view.placement) else { return };
         let me = self.me.node;
         let is_bound = |pending: &PendingRequest| {
@@ -322,12 +322,12 @@ impl Core {
             }
         }
         for (ticket, by, ack_level) in acks {
-            self.count_response(step, by, ticket, ack_level);
+            self.count_response(turn, by, ticket, ack_level);
         }
     }
 
     /// Re-evaluates the pending writes of a partition.
-    pub(in crate::core) fn reevaluate_writes(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    pub(in crate::core) fn reevaluate_writes(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let is_affected =
             |pending: &PendingRequest| pending.partition == partition && matches!(pending.awaited, Awaited::Write(_));
         let tickets: Vec<Ticket> = self
@@ -337,7 +337,7 @@ impl Core {
             .map(|(ticket, _)| *ticket)
             .collect();
         for ticket in tickets {
-            self.try_finish(step, ticket);
+            self.try_finish(turn, ticket);
         }
     }
 }

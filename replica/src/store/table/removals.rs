@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::store::tree::{Direction, Lookup, SHARED_BYTES, Step, Tree};
+use crate::store::tree::{Direction, Lookup, SHARED_BYTES, ScanItem, Tree};
 use crate::wal::Change;
 
 /// The removals in one table of one partition.
@@ -67,7 +67,7 @@ impl Removals {
         }
         self.prefixes.iter().for_each(|prefix| visit(Change::remove_prefix(prefix)));
         for step in self.shared.iter().flat_map(|table| self.paths.scan((table, None), Direction::Ascending)) {
-            if let Step::Record(leaf, index) = step {
+            if let ScanItem::Record(leaf, index) = step {
                 visit(Change::edit(leaf.path(index), None));
             }
         }

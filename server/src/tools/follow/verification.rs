@@ -9,7 +9,7 @@ use crate::tools::follow::mirror::{Keys, Mirror};
 use crate::tools::table::print;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Step {
+enum Phase {
     #[default]
     CompareAll,
     Confirm,
@@ -19,7 +19,7 @@ enum Step {
 /// The progress of a comparison.
 #[derive(Default)]
 pub(super) struct Verification {
-    step: Step,
+    phase: Phase,
     differences: Keys,
     /// Whether a comparison has ended. Clients may write to the target from then on, so differences are only reported.
     has_finished_once: bool,
@@ -28,14 +28,14 @@ pub(super) struct Verification {
 impl Verification {
     /// Discards the result, after a write to the source.
     pub(super) fn restart(&mut self) {
-        if self.step == Step::Confirm {
+        if self.phase == Phase::Confirm {
             self.differences.clear();
         }
-        self.step = Step::CompareAll;
+        self.phase = Phase::CompareAll;
     }
 
     pub(super) fn is_due(&self) -> bool {
-        self.step != Step::Done
+        self.phase != Phase::Done
     }
 
     /// Returns the keys that differed in the last comparison.
@@ -43,17 +43,17 @@ impl Verification {
         &self.differences
     }
 
-    /// Takes the next step. The caller must apply the stream after each.
+    /// Runs the next phase. The caller must apply the stream after each.
     pub(super) fn advance(&mut self, mirror: &mut Mirror<'_>, to: &mut ServerSink) -> Result<(), Error> {
-        if self.step == Step::Confirm {
+        if self.phase == Phase::Confirm {
             self.differences = mirror.compare(&self.differences, to)?;
-            self.step = Step::Done;
+            self.phase = Phase::Done;
             self.has_finished_once = true;
             return Ok(());
         }
         let keys = mirror.keys_to_compare()?;
         self.differences = mirror.compare(&keys, to)?;
-        self.step = Step::Confirm;
+        self.phase = Phase::Confirm;
         if !self.differences.is_empty() && !self.has_finished_once {
             print(format_args!("{} keys differ: copying them again\n", self.differences.len()));
             mirror.mark_stale(&self.differences);

@@ -206,8 +206,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a clock is told before it is on disk",
         file: "replica/src/core/anti_entropy.rs",
-        guard: "self.emit_when_on_disk(step, partition, Action::Send(to, Message::Clock(partition, note, clock)));",
-        replacement: "step.out.push(Action::Send(to, Message::Clock(partition, note, clock)));",
+        guard: "self.emit_when_on_disk(turn, partition, Action::Send(to, Message::Clock(partition, note, clock)));",
+        replacement: "turn.out.push(Action::Send(to, Message::Clock(partition, note, clock)));",
         args: HANDOVER,
     },
     Mutant {
@@ -234,8 +234,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a write is held before it is on disk",
         file: "replica/src/core/replicate.rs",
-        guard: "self.emit_after(step, until, Action::Send(to, ack));",
-        replacement: "step.out.push(Action::Send(to, ack));",
+        guard: "self.emit_after(turn, until, Action::Send(to, ack));",
+        replacement: "turn.out.push(Action::Send(to, ack));",
         args: &[],
     },
     Mutant {
@@ -326,7 +326,7 @@ const MUTANTS: &[Mutant] = &[
         name: "a write that was refused half-way leaves its first half",
         file: "replica/src/core/transaction.rs",
         guard: "                txn.abort();\n",
-        replacement: "                local.commit(&mut txn);\n                if self.output.note_commit(partition, true, txn.commit()) {\n                    local.last_batch = step.number_batch(&mut self.last_batch);\n                }\n",
+        replacement: "                local.commit(&mut txn);\n                if self.output.note_commit(partition, true, txn.commit()) {\n                    local.last_batch = turn.number_batch(&mut self.last_batch);\n                }\n",
         args: &[],
     },
     Mutant {
@@ -367,7 +367,7 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "damage is not told to the one who compares",
         file: "replica/src/core/verify.rs",
-        guard: "            self.request_verification(step, partition);\n",
+        guard: "            self.request_verification(turn, partition);\n",
         replacement: "",
         args: ROT,
     },

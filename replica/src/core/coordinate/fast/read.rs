@@ -12,7 +12,7 @@ use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::coordinate::fast::{Brief, Caller, Plan};
 use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
 use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, Step};
+use crate::core::{Core, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Answer, CELL_BYTES, Failure, Found, Operation, Read, Request};
@@ -70,7 +70,7 @@ impl Core {
     #[inline]
     pub(super) fn read_fast(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (caller, coordinates): (Caller, bool),
         Plan { owners, needed }: Plan,
         mut request: Box<Request>,
@@ -88,24 +88,24 @@ impl Core {
         // A call without a key may read any.
         let may_read = !request.key.is_empty() && self.unflushed_batch_of(partition).is_none();
         let Some(asked) = asked.filter(|_| may_read) else { return Err(request) };
-        let Some((result, digest)) = self.read_own_copy(step, caller, (partition, &request.key), read) else {
+        let Some((result, digest)) = self.read_own_copy(turn, caller, (partition, &request.key), read) else {
             return Err(request);
         };
         if coordinates && needed == 1 {
-            self.answer_read(step, caller, result, &[self.me.node]);
+            self.answer_read(turn, caller, result, &[self.me.node]);
             return Ok(());
         }
         let ticket = self.new_ticket();
-        let started_ms = step.now.mono_ms;
+        let started_ms = turn.now.mono_ms;
         let deadline_ms = match coordinates {
             true => started_ms.saturating_add(self.timeout_ms(&request)),
-            false => self.set_forwarded_timeout(step, &mut request),
+            false => self.set_forwarded_timeout(turn, &mut request),
         };
         self.bundles.add((owners.member(asked), partition), |bundle, delta| match coordinates {
             true => bundle.add_check((partition, ticket), &request.key, digest),
             false => bundle.add_request(ticket, &request, Some(digest), &mut delta.actors),
         });
-        self.bundles.send_if_full(step.out);
+        self.bundles.send_if_full(turn.out);
         if !coordinates || owners.alive.count_ones() > 2 {
             self.hedges.start(ticket, started_ms);
         }
@@ -121,26 +121,26 @@ impl Core {
     #[inline]
     fn read_own_copy(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         caller: Caller,
         (partition, key): (PartitionId, &[u8]),
         read: &Read,
     ) -> Option<(LocalResult, u64)> {
-        let now_ms = step.now.wall_ms;
+        let now_ms = turn.now.wall_ms;
         if let (Caller::Brief(_), Read::Cells(ids)) = (caller, read)
             && let [id] = &ids[..]
         {
             let local = self.partitions.get(partition)?;
-            let txn = Txn::new(step.store, &self.table);
+            let txn = Txn::new(turn.store, &self.table);
             let (value, digest) = local.plain_value_and_digest(&txn, (key, now_ms), (id.kind, &id.name)).ok()??;
             let bytes = CELL_BYTES + id.name.len() + value.1.as_ref().map_or(0, Vec::len);
             (bytes <= local.limits.request_bytes).then_some(())?;
             return Some((LocalResult(Held::Value(value), self.read_budget.reserve_if_large(bytes)), digest));
         }
         let may_be_job = !matches!(read, Read::Call(call) if !self.procedures.may_become_job(&call.0));
-        let budget = self.record_budget(step, partition).filter(|_| may_be_job);
-        let procedure = self.prepare_procedure(step, read);
-        let found = self.transact_within(step, partition, budget, |p, txn| {
+        let budget = self.record_budget(turn, partition).filter(|_| may_be_job);
+        let procedure = self.prepare_procedure(turn, read);
+        let found = self.transact_within(turn, partition, budget, |p, txn| {
             let Some(digest) = p.plain_digest(txn, key, now_ms)? else { return Ok(None) };
             let found = p.read(txn, key, read, now_ms)?;
             Ok::<_, Failure>(Some((Box::new(procedure.run(p, txn, found)?), digest)))
@@ -152,7 +152,7 @@ impl Core {
 
     /// Answers a read from this node's copy, with a receipt of these owners.
     #[inline]
-    fn answer_read(&mut self, step: &mut Step<'_>, caller: Caller, result: LocalResult, owners: &[NodeId]) {
+    fn answer_read(&mut self, turn: &mut TurnState<'_>, caller: Caller, result: LocalResult, owners: &[NodeId]) {
         match (caller.origin(), result) {
             (Origin::Client(id), LocalResult(Held::Value((kind, bytes)), reservation)) => {
                 self.briefs.push((id, Brief { kind, bytes, reservation, ..Brief::default() }));
@@ -161,14 +161,14 @@ impl Core {
             (origin, LocalResult(Held::Found(found), _)) => {
                 let holder = |node: &NodeId| Holder { node: *node, part: Part::Owner, medium: AckLevel::Memory };
                 let receipt = Receipt { holders: owners.iter().map(holder).collect() };
-                step.out.push(origin.answer(Answer::Found(Found { receipt, ..*found })));
+                turn.out.push(origin.answer(Answer::Found(Found { receipt, ..*found })));
             }
         }
     }
 
     /// Answers a queued read if this member was asked to check it.
     #[inline]
-    pub(super) fn on_queued_match(&mut self, step: &mut Step<'_>, by: MemberIndex, ticket: Ticket) {
+    pub(super) fn on_queued_match(&mut self, turn: &mut TurnState<'_>, by: MemberIndex, ticket: Ticket) {
         let was_asked = |queued: &Queued| {
             let position = self.bundles.owners(queued.partition).and_then(|owners| owners.position(by));
             matches!(queued.state, State::Read(_))
@@ -177,10 +177,10 @@ impl Core {
         if self.queue.get(ticket).is_some_and(was_asked)
             && let Some(Queued { caller, needed, started_ms, state: State::Read(read), .. }) = self.queue.take(ticket)
         {
-            self.hedges.record_latency(step.now.mono_ms.saturating_sub(started_ms));
+            self.hedges.record_latency(turn.now.mono_ms.saturating_sub(started_ms));
             let (me, other) = (self.me.node, self.bundles.node(by));
             let coordinator_first = if read.foreign_events.is_some() { [me, other] } else { [other, me] };
-            self.answer_read(step, caller, read.result, &coordinator_first[..needed.into()]);
+            self.answer_read(turn, caller, read.result, &coordinator_first[..needed.into()]);
         }
     }
 
@@ -188,13 +188,13 @@ impl Core {
     /// the read was one of the fast path.
     pub(in crate::core) fn on_checked(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         (from, role): (NodeId, Part),
         ticket: Ticket,
         clock: Option<&Context>,
     ) -> bool {
         let Some(Queued { partition, state: State::Read(read), .. }) = self.queue.get(ticket) else {
-            return clock.is_none() && role == Part::Owner && self.on_promoted_match(step, from, ticket);
+            return clock.is_none() && role == Part::Owner && self.on_promoted_match(turn, from, ticket);
         };
         let (partition, local) = (*partition, self.partitions.get(*partition));
         let is_only_behind = |clock| {
@@ -202,24 +202,24 @@ impl Core {
         };
         let is_behind = clock.zip(local).is_some_and(|(clock, local)| !clock.has_all_of(local.clock()));
         match self.bundles.index_of(from).filter(|_| role == Part::Owner && clock.is_none_or(is_only_behind)) {
-            Some(member) => self.on_queued_match(step, member, ticket),
-            None => self.promote(step, ticket),
+            Some(member) => self.on_queued_match(turn, member, ticket),
+            None => self.promote(turn, ticket),
         }
         // Read repair: it pulls what it lacks.
         if let Some(view) = self.view.clone().filter(|_| is_behind && !self.jobs.is_busy(partition)) {
-            self.send_clock(step, &view, partition, from, true);
+            self.send_clock(turn, &view, partition, from, true);
         }
         true
     }
 
     /// Answers a read that was promoted while its coordinator checked it. Returns whether this is one.
-    fn on_promoted_match(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) -> bool {
+    fn on_promoted_match(&mut self, turn: &mut TurnState<'_>, from: NodeId, ticket: Ticket) -> bool {
         let is_checked = |pending: &PendingRequest| matches!(pending.awaited, Awaited::Forwarded { to, local_result: Some(_), .. } if to == from);
         if self.pending_requests.get(&ticket).is_some_and(is_checked)
             && let Some(pending) = self.pending_requests.remove(&ticket)
             && let Awaited::Forwarded { local_result: Some(result), .. } = pending.awaited
         {
-            self.answer_read(step, Caller::Answer(pending.origin), *result, &[from, self.me.node]);
+            self.answer_read(turn, Caller::Answer(pending.origin), *result, &[from, self.me.node]);
             return true;
         }
         false
@@ -227,12 +227,12 @@ impl Core {
 
     /// Hedges a read that this node coordinates: the other owners check it too. Any other queued read is promoted.
     /// Returns whether it was the former.
-    pub(in crate::core) fn hedge_queued(&mut self, step: &mut Step<'_>, ticket: Ticket) -> bool {
+    pub(in crate::core) fn hedge_queued(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) -> bool {
         let Some(Queued { partition, owners: asked, state: State::Read(read), .. }) = self.queue.get_mut(ticket) else {
             return false;
         };
         let Some(owners) = self.bundles.owners(*partition).filter(|_| read.foreign_events.is_some()) else {
-            self.promote(step, ticket);
+            self.promote(turn, ticket);
             return false;
         };
         for position in owners.others().filter(|position| owners.alive & 1 << position != 0) {
@@ -246,15 +246,15 @@ impl Core {
                 bundle.add_check((*partition, ticket), &read.request.key, read.digest);
             });
         }
-        self.bundles.send_if_full(step.out);
+        self.bundles.send_if_full(turn.out);
         true
     }
 
     /// A forwarded read goes on waiting for its coordinator. One that this node coordinates starts again.
-    pub(super) fn promote_read(&mut self, step: &mut Step<'_>, ticket: Ticket, owners: Owners, queued: Queued) {
+    pub(super) fn promote_read(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, owners: Owners, queued: Queued) {
         let Queued { caller, partition, deadline_ms, state: State::Read(read), .. } = queued else { return };
         if read.foreign_events.is_some() {
-            return self.dispatch(step, QueuedRequest { origin: caller.origin(), request: *read.request, deadline_ms });
+            return self.dispatch(turn, QueuedRequest { origin: caller.origin(), request: *read.request, deadline_ms });
         }
         let awaited = Awaited::Forwarded {
             to: self.bundles.node(owners.member(owners.coordinator())),
@@ -264,7 +264,7 @@ impl Core {
             grace_until_ms: None,
             local_result: Some(Box::new(read.result)),
         };
-        let pending = self.task_of(caller, (partition, 1), 0).into_pending(step, awaited);
+        let pending = self.task_of(caller, (partition, 1), 0).into_pending(turn, awaited);
         self.pending_requests.insert(ticket, PendingRequest { deadline_ms, ..pending });
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::core::coordinate::terms::send;
 use crate::core::replicate::Ack;
-use crate::core::{Action, Core, Step, TICK_MS};
+use crate::core::{Action, Core, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::message::term::{Ballot, Promise, TermBody};
@@ -57,14 +57,14 @@ impl Core {
     }
 
     /// Promises a term to a node, which may be this one. Returns the promise's id.
-    pub(super) fn give_promise(&mut self, step: &mut Step<'_>, route: Route, to: NodeId, term: u64) -> Ticket {
+    pub(super) fn give_promise(&mut self, turn: &mut TurnState<'_>, route: Route, to: NodeId, term: u64) -> Ticket {
         // The same coordinator's calls in flight still get their votes.
         let kept = self.terms.voter.given.get(&route).filter(|given| given.to == to).map(|given| given.id);
         let id = kept.unwrap_or_else(|| self.new_ticket());
         self.terms.own.remove(&route);
         self.terms.voter.given.insert(route, Given { to, term, id });
         self.terms.voter.note_term(route.partition, term);
-        self.transact_or_warn(step, route.partition, |_, txn| {
+        self.transact_or_warn(turn, route.partition, |_, txn| {
             txn.put(&record::promised_term(route.partition), &record::encode(&term));
             Ok(())
         });
@@ -72,12 +72,12 @@ impl Core {
     }
 
     /// Sends a message once this node's promise is on disk.
-    pub(super) fn send_after_promise(&mut self, step: &mut Step<'_>, partition: PartitionId, message: Action) {
+    pub(super) fn send_after_promise(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, message: Action) {
         self.request_flush(partition);
-        self.emit_when_on_disk(step, partition, message);
+        self.emit_when_on_disk(turn, partition, message);
     }
 
-    pub(super) fn on_prepare(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, term: u64) {
+    pub(super) fn on_prepare(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, term: u64) {
         let partition = route.partition;
         if !self.is_replica(partition) {
             return;
@@ -85,54 +85,54 @@ impl Core {
         let latest = self.latest_term(partition);
         let id = match self.terms.voter.given.get(&route) {
             Some(given) if (given.to, given.term) == (from, term) => given.id,
-            _ if term > latest => self.give_promise(step, route, from, term),
-            _ => return step.out.push(send(from, route, TermBody::Refuse { term, latest })),
+            _ if term > latest => self.give_promise(turn, route, from, term),
+            _ => return turn.out.push(send(from, route, TermBody::Refuse { term, latest })),
         };
         let (Some(view), Some(clock)) = (&self.view, self.clock(partition)) else { return };
         let is_serving = self.is_readable_owner(partition);
         let promise = Promise { term, id, clock: clock.clone(), is_serving, placement: view.placement };
-        self.send_after_promise(step, partition, send(from, route, TermBody::Promise(promise)));
+        self.send_after_promise(turn, partition, send(from, route, TermBody::Promise(promise)));
     }
 
-    pub(super) fn on_ballot(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, ballot: Ballot) {
-        self.decide(step, route, WaitingBallot { from, ballot, since_ms: step.now.mono_ms });
+    pub(super) fn on_ballot(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ballot: Ballot) {
+        self.decide(turn, route, WaitingBallot { from, ballot, since_ms: turn.now.mono_ms });
     }
 
-    fn decide(&mut self, step: &mut Step<'_>, route: Route, waiting: WaitingBallot) {
+    fn decide(&mut self, turn: &mut TurnState<'_>, route: Route, waiting: WaitingBallot) {
         let WaitingBallot { from, ballot: Ballot { ticket, promise, ref needs }, since_ms } = waiting;
         let holds = self.terms.voter.given.get(&route).is_some_and(|given| (given.to, given.id) == (from, promise));
         if !holds {
-            step.out.push(send(from, route, TermBody::Revoked { ticket, promise }));
+            turn.out.push(send(from, route, TermBody::Revoked { ticket, promise }));
         } else if self.clock(route.partition).is_some_and(|clock| clock.has_all_of(needs)) {
-            self.vote(step, route.partition, from, ticket);
-        } else if step.now.mono_ms < since_ms + BALLOT_LIFETIME_MS {
+            self.vote(turn, route.partition, from, ticket);
+        } else if turn.now.mono_ms < since_ms + BALLOT_LIFETIME_MS {
             let ballots = self.terms.voter.ballots.entry(route).or_default();
             ballots.extend((ballots.len() < MAX_BALLOTS).then_some(waiting));
         }
     }
 
     /// Votes once the partition is on disk, whatever the node's durability: a later promise must show the write after a crash too.
-    pub(super) fn vote(&mut self, step: &mut Step<'_>, partition: PartitionId, to: NodeId, ticket: Ticket) {
+    pub(super) fn vote(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, to: NodeId, ticket: Ticket) {
         self.request_flush(partition);
-        self.acknowledge_write(step, partition, Ack { to, ticket, level: AckLevel::Disk });
+        self.acknowledge_write(turn, partition, Ack { to, ticket, level: AckLevel::Disk });
     }
 
-    pub(super) fn decide_ballots(&mut self, step: &mut Step<'_>, route: Route) {
+    pub(super) fn decide_ballots(&mut self, turn: &mut TurnState<'_>, route: Route) {
         for waiting in self.terms.voter.ballots.remove(&route).unwrap_or_default() {
-            self.decide(step, route, waiting);
+            self.decide(turn, route, waiting);
         }
     }
 
     /// Pulls the events of the ballots that have waited for a tick.
-    pub(super) fn watch_ballots(&mut self, step: &mut Step<'_>) {
+    pub(super) fn watch_ballots(&mut self, turn: &mut TurnState<'_>) {
         for route in self.terms.voter.ballots.keys().copied().collect::<Vec<_>>() {
-            self.decide_ballots(step, route);
+            self.decide_ballots(turn, route);
             let Some(oldest) = self.terms.voter.ballots.get(&route).and_then(|ballots| ballots.first()) else {
                 continue;
             };
-            if step.now.mono_ms >= oldest.since_ms + TICK_MS && !self.jobs.is_busy(route.partition) {
+            if turn.now.mono_ms >= oldest.since_ms + TICK_MS && !self.jobs.is_busy(route.partition) {
                 let (from, needs) = (oldest.from, oldest.ballot.needs.clone());
-                self.pull_if_lacking(step, route.partition, from, &needs);
+                self.pull_if_lacking(turn, route.partition, from, &needs);
             }
         }
     }

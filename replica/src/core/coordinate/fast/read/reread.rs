@@ -4,7 +4,7 @@ use crate::core::coordinate::Awaited;
 use crate::core::coordinate::fast::Caller;
 use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::coordinate::route::with_time_left;
-use crate::core::{Core, Step};
+use crate::core::{Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Operation, Request};
@@ -22,7 +22,7 @@ impl Core {
     /// Answers a forwarded read from this copy if that now has the coordinator's digest. Otherwise the coordinator executes it.
     pub(in crate::core) fn on_coordinator_digest(
         &mut self,
-        step: &mut Step<'_>,
+        turn: &mut TurnState<'_>,
         from: NodeId,
         ticket: Ticket,
         digest: Option<u64>,
@@ -34,19 +34,19 @@ impl Core {
         };
         let mut result = None;
         if self.is_current(partition) && self.unflushed_batch_of(partition).is_none() {
-            result = self.read_own_copy(step, caller, (partition, &key), &read);
+            result = self.read_own_copy(turn, caller, (partition, &key), &read);
         }
         // A large result needs the coordinator's limit on memory, because the read was admitted with the size of its first one.
         let Some((result, _)) = result.filter(|(result, own_digest)| Some(*own_digest) == digest && result.1.is_none())
         else {
-            return self.forward_reads_again(step, from, partition, ticket);
+            return self.forward_reads_again(turn, from, partition, ticket);
         };
         if let Some(queued) = self.queue.take(ticket) {
-            self.hedges.record_latency(step.now.mono_ms.saturating_sub(queued.started_ms));
+            self.hedges.record_latency(turn.now.mono_ms.saturating_sub(queued.started_ms));
         }
         self.pending_requests.remove(&ticket);
         let owner_count = if quorum.nodes == Some(1) { 1 } else { 2 };
-        self.answer_read(step, caller, result, &[from, self.me.node][..owner_count]);
+        self.answer_read(turn, caller, result, &[from, self.me.node][..owner_count]);
     }
 
     /// Returns a read that waits for the check of its digest, in the queue or after its promotion.
@@ -63,8 +63,14 @@ impl Core {
 
     /// Forwards a read again, and the later ones of its partition, which must not show an earlier state. They get new tickets, so the
     /// answers that are on their way are ignored.
-    fn forward_reads_again(&mut self, step: &mut Step<'_>, coordinator: NodeId, partition: PartitionId, first: Ticket) {
-        self.promote_all(step);
+    fn forward_reads_again(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        coordinator: NodeId,
+        partition: PartitionId,
+        first: Ticket,
+    ) {
+        self.promote_all(turn);
         let reads = self.pending_requests.extract_if(first.., |_, pending| {
             pending.partition == partition
                 && matches!(&pending.awaited, Awaited::Forwarded { to, read: Some(request), .. }
@@ -72,9 +78,9 @@ impl Core {
         });
         for (_, pending) in reads.collect::<Vec<_>>() {
             if let Awaited::Forwarded { read: Some(request), .. } = pending.awaited {
-                let request = with_time_left(step, *request, pending.deadline_ms);
-                let ticket = self.forward(step, pending.origin, coordinator, request);
-                self.hedges.start(ticket, step.now.mono_ms);
+                let request = with_time_left(turn, *request, pending.deadline_ms);
+                let ticket = self.forward(turn, pending.origin, coordinator, request);
+                self.hedges.start(ticket, turn.now.mono_ms);
             }
         }
     }
