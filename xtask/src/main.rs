@@ -1,5 +1,6 @@
 //! The project's chores. Run them with `cargo xtask`.
 
+mod distribution;
 mod js;
 mod package;
 mod releases;
@@ -19,6 +20,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   js [smallest]  build the npm package in js/dist, and pack it into target/npm; smallest is for a release
   package        build the dotted-* packages in target/packages, without publishing them
   outside        build an app and install the server outside the checkout, from those packages and from git
+  release [--profile release|demo]
+                 build the crates, the npm package and a server archive in target/distribution, and run each outside the checkout
   long [FILTER]  run the long tier of tests, or those of any tier whose names contain FILTER
   exhaustive [models|simulator|fuzz|findings|releases]
                  run the exhaustive tier, or one part of it";
@@ -32,7 +35,9 @@ fn main() -> ExitCode {
         ["js"] => js::build(js::Std::Prebuilt),
         ["js", "smallest"] => js::build(js::Std::Smallest),
         ["package"] => package::package(),
-        ["outside"] => package::try_outside(),
+        ["outside"] => package::try_packages().and_then(|()| package::try_git()),
+        ["release"] => distribution::build("dist"),
+        ["release", "--profile", profile @ ("release" | "demo")] => distribution::build(profile),
         ["long"] => tiers::long(),
         ["long", filter] if !filter.starts_with('-') => tiers::matching(&[filter]),
         ["exhaustive"] => {

@@ -4,6 +4,7 @@
 //! made from a copy of the sources with other package names and the same library names.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -20,13 +21,13 @@ const CRATES: [(&str, &str, &str); 7] = [
     ("replica", "replica", "dotted-replica"),
     ("server", "server", "dotted"),
 ];
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Tests, benchmarks and examples need the other crates of the checkout, so a package has none.
 const LEFT_OUT: [&str; 4] = ["dev-dependencies]", "[test]]", "[bench]]", "[example]]"];
 
 /// Creates an empty folder.
-fn fresh(folder: PathBuf) -> Outcome<PathBuf> {
+pub(crate) fn fresh(folder: PathBuf) -> Outcome<PathBuf> {
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
     }
@@ -78,10 +79,15 @@ pub(crate) fn package() -> Outcome {
     Ok(fs::remove_dir_all(stage)?)
 }
 
-/// Builds and runs an app, and installs and runs the server: from the packages, and from a git URL of the last commit.
-pub(crate) fn try_outside() -> Outcome {
+/// Creates an empty folder outside the checkout.
+pub(crate) fn outside_folder() -> Outcome<PathBuf> {
+    fresh(std::env::temp_dir().join(format!("dotted-outside-{}", std::process::id())))
+}
+
+/// Builds the packages. From those it builds and runs an app, and installs and runs the server.
+pub(crate) fn try_packages() -> Outcome {
     package()?;
-    let outside = fresh(std::env::temp_dir().join(format!("dotted-outside-{}", std::process::id())))?;
+    let outside = outside_folder()?;
     let mut patches = "[patch.crates-io]\n".to_owned();
     for (_, _, package) in CRATES {
         run(command("tar -xzf")
@@ -96,14 +102,20 @@ pub(crate) fn try_outside() -> Outcome {
         patches += &format!("{package} = {{ path = {unpacked:?} }}\n");
     }
     // The patches stand in for the registry.
-    let (config, url) = (outside.join("patches.toml"), format!("file://{}", in_root("").display()));
+    let config = outside.join("patches.toml").display().to_string();
     fs::write(&config, patches)?;
-    let (config, server) =
-        (config.display().to_string(), outside.join(format!("dotted-{VERSION}")).display().to_string());
-    let of_packages = format!("dotted-crdt = \"{VERSION}\"\ndotted-replica = \"{VERSION}\"");
-    let of_git = format!("crdt = {{ git = {url:?} }}\nreplica = {{ git = {url:?} }}");
-    try_source(&outside.join("packages"), &of_packages, &["--config", &config], &["--path", &server])?;
-    try_source(&outside.join("git"), &of_git, &[], &["--locked", "--git", &url, "server"])?;
+    let server = outside.join(format!("dotted-{VERSION}")).display().to_string();
+    let dependencies = format!("dotted-crdt = \"{VERSION}\"\ndotted-replica = \"{VERSION}\"");
+    try_source(&outside.join("app"), &dependencies, &["--config", &config], &["--path", &server])?;
+    Ok(fs::remove_dir_all(outside)?)
+}
+
+/// Like [`try_packages`], from a git URL of the last commit.
+pub(crate) fn try_git() -> Outcome {
+    let outside = outside_folder()?;
+    let url = format!("file://{}", in_root("").display());
+    let dependencies = format!("crdt = {{ git = {url:?} }}\nreplica = {{ git = {url:?} }}");
+    try_source(&outside, &dependencies, &[], &["--locked", "--git", &url, "server"])?;
     Ok(fs::remove_dir_all(outside)?)
 }
 
@@ -126,20 +138,28 @@ fn try_source(folder: &Path, dependencies: &str, flags: &[&str], server: &[&str]
     fs::write(folder.join("Cargo.toml"), manifest)?;
     run(&mut cargo("cargo run --quiet"))?;
     run(cargo("cargo install --quiet --debug --root .").args(server))?;
-    serve_and_ask(folder)
+    with_server(folder, |_| Ok(()))
 }
 
-/// Starts the installed server, and checks it with its own `status` tool.
-fn serve_and_ask(folder: &Path) -> Outcome {
-    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+/// Starts the installed server, checks it with its own `status` tool, and calls `check` with its URL for devices.
+pub(crate) fn with_server(folder: &Path, check: impl FnOnce(&str) -> Outcome) -> Outcome {
+    let free = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
+    let address = free[0].local_addr()?.to_string();
+    let http = free[1].local_addr()?.to_string();
+    drop(free);
     let dotted = || std::process::Command::new(folder.join("bin/dotted"));
     let mut serve = dotted();
     serve.args(["serve", "--listen", &address, "--peer-listen", "127.0.0.1:0", "--data"]).arg(folder.join("data"));
-    let mut server = serve.stderr(Stdio::null()).spawn()?;
+    let mut server = serve.args(["--http", &http]).stderr(Stdio::null()).spawn()?;
     let is_up = (0..150).any(|_| {
         std::thread::sleep(Duration::from_millis(200));
         dotted().args(["status", "--node", &address]).output().is_ok_and(|output| output.status.success())
     });
+    let outcome = if is_up {
+        check(&format!("ws://{http}/sync"))
+    } else {
+        Err(format!("the server installed in {} does not answer", folder.display()).into())
+    };
     server.kill().and_then(|()| server.wait())?;
-    if is_up { Ok(()) } else { Err(format!("the server installed in {} does not answer", folder.display()).into()) }
+    outcome
 }
