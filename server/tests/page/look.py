@@ -61,6 +61,8 @@ with sync_playwright() as playwright:
     page.locator("#keys button", has_text="bills").click()
     expect(page.locator("#key")).to_contain_text("$ has an element that was removed while it was edited")
     assert page.locator("#key b").count() == 0, "a value became a part of the page"
+    owners = page.locator("#key .scrolls", has=page.locator("[data-label=cells]"))
+    assert owners.evaluate("it => it.scrollWidth <= it.clientWidth"), "the table of owners is clipped"
     keep(page, "conflict")
     page.locator(".sibling", has_text="gas").get_by_role("button", name="restore").click()
     expect(page.locator(".sibling")).to_have_count(0)
