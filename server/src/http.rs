@@ -196,6 +196,8 @@ async fn serve(
                 let _ = stream.into_std().and_then(|mut stream| stream.write(DENIED.as_bytes()));
             }
             Ok((stream, from)) => {
+                // A device gets several small messages in a row. The second would wait 40 ms for a delayed ACK.
+                let _ = stream.set_nodelay(true);
                 let accepted = Arc::new(Accepted { from, _permit: permit.ok() });
                 let router = router.clone();
                 let node = Arc::clone(&node);
