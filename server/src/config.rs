@@ -168,7 +168,7 @@ pub struct ServeOptions {
     /// The address to listen on for Redis clients.
     #[arg(long, value_parser = resolved, default_value = "127.0.0.1:6379", value_name = "HOST:PORT")]
     pub listen: SocketAddr,
-    /// The port of --listen. With --unixsocket or --tls-port, 0 turns the plain TCP port off.
+    /// The port of --listen. With --unixsocket or --tls-port, 0 turns the unencrypted port off.
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
     /// The hosts to listen on, in place of that of --listen, separated by spaces. * is every IPv4 address and ::* every

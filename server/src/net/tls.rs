@@ -39,7 +39,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 /// The TLS flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsOptions {
-    /// Accept TLS clients at this address, in addition to the plain port [default: off].
+    /// Accept TLS clients at this address, besides the unencrypted port [default: off].
     #[arg(long, value_parser = resolved, value_name = "HOST:PORT", requires_all = ["tls_cert", "tls_key"])]
     pub tls_listen: Option<std::net::SocketAddr>,
     /// Serve HTTPS at this address, with or without --http [default: off].

@@ -1,6 +1,6 @@
 //! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
 //!
-//! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
+//! A backup is a sequence of RESP commands, some of which only Dotted has. It ends with a trailer that any server
 //! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 7
 //! if the file has an automatic slot rule or a field whose siblings have different TTLs, else 6
 //! if the file has an [optional command](OPTIONAL) or a slot rule, else 5 if it has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
@@ -39,7 +39,7 @@ const OPTIONAL: &[u8] = b"local r=redis.pcall('DOT.IMPORT',KEYS[1],unpack(ARGV))
 /// The formats of a backup file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// Commands that recreate everything, for `dotted restore` and `redis-cli --pipe`.
+    /// Commands that recreate everything, for `dotted restore`.
     Commands,
     /// A dump.rdb, for Redis, Valkey and `dotted import`. What Redis cannot hold is reported.
     Rdb,
