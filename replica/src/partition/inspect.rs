@@ -1,101 +1,37 @@
 //! Read-only access to a partition: reads of keys, pages of keys, and explain reports.
 
-use std::collections::BTreeMap;
+mod page;
+mod report;
+mod view;
+
+pub(super) use page::Page;
+pub use report::Contents;
+pub(crate) use view::KeyView;
+
 use std::ops::{ControlFlow, Range};
 
 use crdt::reading;
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::Cell;
-use crate::message::KeyState;
-use crate::model::feed;
-use crate::model::place::{self, CellId, CellKind, Counts};
-use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
+use crate::model::place::{CellId, CellKind, Counts};
+use crate::operation::{CELL_BYTES, Failure, Found, Read, index_range};
 use crate::pack::{ActorTable, key, plain};
 use crate::partition::Partition;
 use crate::partition::expiry::{Expired, Ttls, hide_expired, hide_field};
 use crate::partition::meter::MemoryMeter;
 use crate::partition::open::{Digest, OpenKey};
 use crate::partition::walk::{Start, walk_records};
-use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
-use crate::residual::Residual;
+use crate::record::{self, CellState, KeyRecord};
 use crate::store::Txn;
-
-/// Copies of a larger key are compared by their clocks, if a read needs only a part of it.
-const MAX_COMPARED_CELLS: u64 = 4;
 
 /// The most cells for which a read reserves memory before it is charged.
 const RESERVED_CELLS: u64 = 1_024;
-
-/// The most cells that an explain report lists.
-const MAX_EXPLAINED_CELLS: usize = 64;
 
 /// A rank further than `FAR_CELLS` from both ends uses the rank index, if there is one. An index is built if the
 /// distance also exceeds `1 / FAR_PART` of the cells.
 const FAR_CELLS: u64 = 512;
 const FAR_PART: u64 = 16;
-
-/// A page of keys ends early once its records take one part in this many of a request's memory limit.
-const PAGE_SHARE: usize = 16;
-
-/// Gives the type under which a key is listed, or `None` to leave it out.
-type ListedAs<'f> = dyn Fn(&[u8], &KeyRecord) -> Result<Option<CellKind>, StoreError> + 'f;
-
-/// Keys with their types, and the hash to go on from.
-pub(super) type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
-
-/// The cells of a key with their causal context, from one replica or merged from several.
-#[derive(Clone, Debug)]
-pub(crate) struct KeyView {
-    pub(crate) state: KeyState,
-    pub(crate) clock: Context,
-}
-
-impl KeyView {
-    /// Returns the view of a replica that has seen nothing.
-    pub(crate) fn empty(key: &[u8], read: &Read) -> Self {
-        let whole = !matches!(read, Read::Cells(_));
-        let state =
-            KeyState { key: key.into(), residual: Residual::default(), cells: Vec::new(), whole, events: Vec::new() };
-        Self { state, clock: Context::new() }
-    }
-
-    /// Merges another replica's view of the same cells.
-    pub(crate) fn join(&mut self, other: &KeyState, clock: &Context) {
-        let mut pairs: BTreeMap<CellId, (CellState, Option<&CellState>)> =
-            std::mem::take(&mut self.state.cells).into_iter().map(|(id, own)| (id, (own, None))).collect();
-        for (id, theirs) in &other.cells {
-            pairs.entry(id.clone()).or_default().1.get_or_insert(theirs);
-        }
-        let nothing = CellState::default();
-        let joined = pairs.into_iter().map(|(id, (mut own, theirs))| {
-            let theirs = theirs.unwrap_or(&nothing);
-            let ours = [&self.clock, &self.state.residual, &own.residual.clone()];
-            // If one dot has two payloads, the local one stays. Replication reports the conflict.
-            let _ = own.live.join(&ours[..], &theirs.live, &[clock, &other.residual, &theirs.residual][..]);
-            own.residual.union(&theirs.residual);
-            (id, own)
-        });
-        self.state.cells = joined.collect();
-        self.state.residual.union(&other.residual);
-        self.clock.union(clock);
-    }
-
-    pub(crate) fn digest(&self) -> u64 {
-        self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ place::cell_digest(id, &cell.live))
-    }
-
-    /// Returns the cells that are not empty.
-    pub(crate) fn into_cells(self) -> Vec<(CellId, CellState)> {
-        self.state.cells.into_iter().filter(|(_, state)| !state.is_empty()).collect()
-    }
-
-    /// The answer to a read.
-    pub(crate) fn found(self, now_ms: u64) -> Found {
-        found_in(self.state.cells, now_ms)
-    }
-}
 
 fn found(counts: Counts, has_value: bool, deadline_ms: Option<u64>, cells: Vec<(CellId, CellState)>) -> Found {
     let (kind, kinds_present) = (counts.visible_kind(has_value), counts.kinds(has_value));
@@ -181,62 +117,6 @@ impl Selection<'_> {
 }
 
 impl Partition {
-    /// The digest of a read's result, computed from as few records as possible.
-    pub(crate) fn read_digest(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<u64, StoreError> {
-        Ok(self.digest_and_size(txn, key, read)?.0)
-    }
-
-    /// Returns the digest of a read, and the size of the values loaded to compute it.
-    pub(crate) fn digest_and_size(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
-        let mut open = self.open_with_stub(txn, key)?;
-        if shows_value(read) {
-            open.restore_value();
-        }
-        match read {
-            _ if read.is_value_only() && !open.record.has_ttl => {
-                Ok((open.record.value_digest, open.record.value.payload_bytes()))
-            }
-            Read::All
-            | Read::Summary
-            | Read::Slice { .. }
-            | Read::After { .. }
-            | Read::Before { .. }
-            | Read::Within { .. }
-            | Read::Call(_) => Ok((open.record.digest, 0)),
-            Read::Cells(ids) => {
-                with_ttl_cell(ids.clone(), &open).into_iter().try_fold((0, 0), |(digest, bytes), id| {
-                    let cell = self.load_cell(txn, &open, id)?;
-                    Ok((digest ^ cell.old_digest, bytes + cell.state.payload_bytes()))
-                })
-            }
-        }
-    }
-
-    /// Returns the local result of a read and its digest. Named cells are cheap to keep for a merge, so they are
-    /// returned as a view instead of in the result.
-    pub(crate) fn read_for_quorum(
-        &self,
-        txn: &Txn<'_>,
-        key: &[u8],
-        read: &Read,
-        now_ms: u64,
-    ) -> Result<(Found, u64, Option<Box<KeyView>>), Failure> {
-        if matches!(read, Read::Cells(_)) {
-            let open = self.open(txn, key)?;
-            let ttls = self.ttls(txn, &open)?;
-            if ttls.as_ref().is_none_or(|ttls| ttls.passed(now_ms) == 0)
-                && !self.has_due_fields(txn, &open, now_ms)?
-                && let Some(view) = self.view_of(txn, &open, read)?
-            {
-                let string = &open.record.value.live;
-                let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(string, now_ms));
-                let found = found(open.record.live_cells_by_kind, reading::is_present(string), deadline_ms, Vec::new());
-                return Ok((found, view.digest(), Some(Box::new(view))));
-            }
-        }
-        Ok((self.read(txn, key, read, now_ms)?, self.read_digest(txn, key, read)?, None))
-    }
-
     /// Answers a read from this replica alone.
     pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read, now_ms: u64) -> Result<Found, Failure> {
         let meter = MemoryMeter::new(self.limits.request_bytes);
@@ -454,203 +334,4 @@ impl Partition {
         }
         Ok(())
     }
-
-    /// Everything a merge with another replica's view needs. `None` if it is too large to send at once.
-    pub(crate) fn view(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<Option<KeyView>, StoreError> {
-        let mut open = self.open_with_stub(txn, key)?;
-        if shows_value(read) || !matches!(read, Read::Cells(_)) {
-            open.restore_value();
-        }
-        self.view_of(txn, &open, read)
-    }
-
-    /// Returns whether the [view](Partition::view) for a read would be much larger than its result.
-    pub(crate) fn has_costly_view(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> bool {
-        let is_large = |open: OpenKey| open.record.cell_count > MAX_COMPARED_CELLS || open.large_value.is_some();
-        !matches!(read, Read::Cells(_) | Read::All) && self.open_with_stub(txn, key).is_ok_and(is_large)
-    }
-
-    fn view_of(&self, txn: &Txn<'_>, open: &OpenKey, read: &Read) -> Result<Option<KeyView>, StoreError> {
-        let (ids, whole) = match read {
-            Read::Cells(ids) => (with_ttl_cell(ids.clone(), open), false),
-            _ => (self.cell_ids(txn, open)?, true),
-        };
-        let mut cells = Vec::with_capacity(ids.len());
-        let mut bytes = 0;
-        for id in ids {
-            let state = self.load_cell(txn, open, id.clone())?.state;
-            bytes += 64 + id.name.len() + state.payload_bytes();
-            if bytes > self.limits.state_bytes && !cells.is_empty() {
-                return Ok(None);
-            }
-            cells.push((id, state));
-        }
-        let mut residual = open.record.residual.clone();
-        residual.union(&self.meta.residual);
-        let state = KeyState { key: open.key.as_slice().into(), residual, cells, whole, events: Vec::new() };
-        Ok(Some(KeyView { state, clock: self.meta.clock.clone() }))
-    }
-
-    /// Returns a page of present keys from a hash on. Keys with the same [`KeyHash::page`] are on one page.
-    pub(crate) fn page(
-        &self,
-        txn: &Txn<'_>,
-        from: KeyHash,
-        count: u32,
-        conflicts_only: bool,
-        now_ms: u64,
-    ) -> Result<Page, StoreError> {
-        // To find no key, a store may have to read the next record, which can be megabytes, for each of a thousand
-        // partitions.
-        if self.meta.live_keys == 0 {
-            return Ok(Page::default());
-        }
-        self.page_of(txn, (from, count), now_ms, &|key, record| match record.kind() {
-            Some(_) if conflicts_only && !self.has_conflict(txn, key, record)? => Ok(None),
-            kind => Ok(kind),
-        })
-    }
-
-    /// A page of present keys, and of keys that have nothing but notes.
-    pub(super) fn page_with_notes(
-        &self,
-        txn: &Txn<'_>,
-        from: KeyHash,
-        count: u32,
-        now_ms: u64,
-    ) -> Result<Page, StoreError> {
-        if !self.holds_anything() {
-            return Ok(Page::default());
-        }
-        self.page_of(txn, (from, count), now_ms, &|key, record| {
-            let mut kind = record.kind();
-            if kind.is_none() && record.cell_count > 0 && !feed::is_hidden(key) {
-                self.walk(txn, key, CellKind::Note, Start::First, &mut |_, _| {
-                    kind = Some(CellKind::Note);
-                    ControlFlow::Break(())
-                })?;
-            }
-            Ok(kind)
-        })
-    }
-
-    /// A page of the keys that have not expired and for which `listed_as` gives a type.
-    fn page_of(
-        &self,
-        txn: &Txn<'_>,
-        (from, count): (KeyHash, u32),
-        now_ms: u64,
-        listed_as: &ListedAs<'_>,
-    ) -> Result<Page, StoreError> {
-        let mut keys = Vec::new();
-        let mut visited = 0;
-        let mut last = None;
-        let mut next = None;
-        let mut candidates = Vec::new();
-        let mut bytes = 0;
-        let mut damaged = None;
-        txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, value| {
-            let hash = record::hash_in(path).page();
-            // A caller that asks for every key does not look for a next page.
-            let is_full = visited >= count || (count < u32::MAX && bytes > self.limits.request_bytes / PAGE_SHARE);
-            if is_full && last != Some(hash) {
-                next = Some(hash);
-                return ControlFlow::Break(());
-            }
-            visited += 1;
-            last = Some(hash);
-            bytes += path.len() + value.len();
-            match record::key_in(path).and_then(|key| Ok((key.to_vec(), key::unpack(value, &self.actors)?))) {
-                Ok(candidate) => candidates.push(candidate),
-                Err(error) => damaged = Some(error),
-            }
-            ControlFlow::Continue(())
-        })?;
-        damaged.map_or(Ok(()), Err)?;
-        for (key, mut record) in candidates {
-            if record.cell_count > 0 && self.may_expire(now_ms) && self.ttls_if_expired(txn, &key, now_ms)?.is_some() {
-                let found = self.read_metered(
-                    txn,
-                    &key,
-                    &Read::Cells(vec![CellId::value()]),
-                    &MemoryMeter::new(usize::MAX),
-                    now_ms,
-                )?;
-                if found.kind.is_none() {
-                    continue;
-                }
-                record.live_cells_by_kind = found.counts;
-                record.value = found.cell(&CellId::value()).cloned().unwrap_or_default();
-            }
-            keys.extend(listed_as(&key, &record)?.map(|kind| (ByteString(key), kind)));
-        }
-        Ok((keys, next))
-    }
-
-    fn has_conflict(&self, txn: &Txn<'_>, key: &[u8], record: &KeyRecord) -> Result<bool, StoreError> {
-        if record.kinds_present() > 1 || reading::siblings(&record.value.live).len() > 1 {
-            return Ok(true);
-        }
-        if record.live_cells_by_kind.of(CellKind::Member) == record.cell_count {
-            return Ok(false);
-        }
-        let open = self.open(txn, key)?;
-        for id in self.cell_ids(txn, &open)?.into_iter().filter(|id| id.kind.may_have_siblings()) {
-            if reading::siblings(&self.load_cell(txn, &open, id)?.state.live).len() > 1 {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    pub(crate) fn explain(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OwnerReport, StoreError> {
-        let open = self.open(txn, key)?;
-        let ids = self.cell_ids(txn, &open)?;
-        let mut report = OwnerReport {
-            clock: self.meta.clock.clone(),
-            cells_total: ids.len() as u64,
-            filling: self.inbound().is_some() || (self.cluster.is_replica && !self.is_whole()),
-            ..OwnerReport::default()
-        };
-        let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };
-        let mut metadata = key::metadata_bytes(&of_key);
-        for id in ids {
-            let state = self.load_cell(txn, &open, id.clone())?.state;
-            metadata += key::metadata_bytes(&state);
-            if report.cells.len() < MAX_EXPLAINED_CELLS {
-                report.cells.push((id, state.live.dots().copied().collect()));
-            }
-        }
-        report.metadata_bytes = metadata as u64;
-        report.log_entries = self.log.buffered().count() as u64;
-        let prefix = DotTable::Log.prefix(self.id);
-        txn.scan(&prefix, &prefix, &mut |_, _| {
-            report.log_entries += 1;
-            ControlFlow::Continue(())
-        })?;
-        Ok(report)
-    }
-
-    /// The live cells and the clock, for comparing replicas.
-    pub(crate) fn contents(&self, txn: &Txn<'_>) -> Result<Contents, StoreError> {
-        let mut cells = BTreeMap::new();
-        for key in self.keys(txn)? {
-            let open = self.open(txn, &key)?;
-            for id in self.cell_ids(txn, &open)? {
-                cells.insert((key.clone(), id.clone()), self.load_cell(txn, &open, id)?.state);
-            }
-        }
-        Ok(Contents { clock: self.meta.clock.clone(), residual: self.meta.residual.clone(), cells })
-    }
-}
-
-/// The complete state of one replica of a partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contents {
-    /// Its clock.
-    pub clock: Context,
-    /// Its partition-wide residual.
-    pub residual: Context,
-    /// Its cells, by key.
-    pub cells: BTreeMap<(Vec<u8>, CellId), CellState>,
 }
