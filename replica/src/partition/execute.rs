@@ -44,23 +44,17 @@ impl Partition {
         let mut outcome = match write {
             Write::Clear => self.clear(txn, None, pending),
             Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), pending),
-            Write::Call(call) => {
-                let mut keys = Keys::new(self, txn, pending);
-                let reply = procedures.call(&call.0, &mut keys);
-                let reply = keys.finish(reply);
-                drop(keys);
-                reply.map(|reply| pending.outcome.said = ByteString(reply))
-            }
-            write if pending.notes.are_enabled() => {
-                let written = procedures.write(key, write, &mut Keys::new(self, txn, pending).unmetered());
-                written.map(|written| pending.outcome = written)
-            }
+            Write::Call(call) => self.write_call(txn, call, procedures, pending),
+            write if pending.notes.are_enabled() => self.write_with_notes(txn, key, write, procedures, pending),
             write => self.write_key(txn, key, write, pending),
         };
+
+        // The general code lists its events, but nobody reads the list of a direct write.
         if pending.is_direct && !pending.changes.is_empty() {
             let changes = std::mem::take(&mut pending.changes);
             pending.push_unlisted(&changes);
         }
+        // Retractions and feed entries share the write's transaction, so they are stored with it or not at all.
         if self.removed.is_due() && outcome.is_ok() {
             outcome = self.write_retractions(txn, pending);
         }
@@ -69,6 +63,38 @@ impl Partition {
         }
         self.end_write(txn, outcome.as_ref().err());
         outcome
+    }
+
+    /// Runs a procedure that may write, and leaves its reply in `pending`.
+    #[inline]
+    fn write_call(
+        &mut self,
+        txn: &mut Txn<'_>,
+        call: &ByteString,
+        procedures: &dyn Procedures,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
+        let mut keys = Keys::new(self, txn, pending);
+        let reply = procedures.call(&call.0, &mut keys);
+        let reply = keys.finish(reply);
+        drop(keys);
+        pending.outcome.said = ByteString(reply?);
+        Ok(())
+    }
+
+    /// Executes a write through the application, so that it can take the notes.
+    #[inline]
+    fn write_with_notes(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        write: &Write,
+        procedures: &dyn Procedures,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
+        let written = procedures.write(key, write, &mut Keys::new(self, txn, pending).unmetered())?;
+        pending.outcome = written;
+        Ok(())
     }
 
     /// Passes the keys to `work`.
@@ -126,31 +152,48 @@ impl<'s> CallSpan<'s> {
         }
         let touched_partitions = self.touched_partitions.take();
         for (id, _) in &touched_partitions {
-            if let Some(partition) = self.get_mut(*id).filter(|it| it.feeds.is_some() && result.is_ok()) {
+            if let Some(partition) = self.get_mut(*id)
+                && partition.feeds.is_some()
+                && result.is_ok()
+            {
                 partition.checksums.begin_once();
-                result = partition.write_feed_entries(txn, pending).and(result);
+                if let Err(failure) = partition.write_feed_entries(txn, pending) {
+                    result = Err(failure);
+                }
             }
         }
+
+        // The work may have ignored an error, so a missed partition or a spent budget overrides its result.
         let unavailable_partition = self.unavailable_partition.get();
-        let mut result = match unavailable_partition {
-            Some(_) => Err(Failure::NotOfOneKey),
-            None => result.and_then(|result| Ok(txn.check_budget(0).map(|()| result)?)),
-        };
+        if unavailable_partition.is_some() {
+            result = Err(Failure::NotOfOneKey);
+        } else if result.is_ok()
+            && let Err(error) = txn.check_budget(0)
+        {
+            result = Err(error.into());
+        }
         let is_over_budget = txn.is_over_budget();
         for (id, _) in &touched_partitions {
-            self.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, result.as_ref().err()));
+            if let Some(partition) = self.get_mut(*id) {
+                partition.end_write(txn, result.as_ref().err());
+            }
         }
+
+        // Ending the transaction takes records too, and must not fail for lack of budget.
         txn.set_budget(None);
+        // The edits are undone first, since a partition that aborts reloads its state from the records.
         if result.is_err() {
             txn.abort();
         }
         let mut changed_partitions = smallvec::SmallVec::new();
         for (id, _) in &touched_partitions {
             let Some(partition) = self.get_mut(*id) else { continue };
-            match &result {
-                Ok(_) if partition.commit(txn) => changed_partitions.push(*id),
-                Ok(_) => {}
-                Err(_) => result = partition.abort(txn).map_err(Failure::from).and(result),
+            if result.is_ok() {
+                if partition.commit(txn) {
+                    changed_partitions.push(*id);
+                }
+            } else if let Err(error) = partition.abort(txn) {
+                result = Err(error.into());
             }
             partition.mark_observed();
         }

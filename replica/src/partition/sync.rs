@@ -23,6 +23,9 @@ use crate::store::Txn;
 /// More missing events than this are cheaper to stream.
 const MAX_PULLED_EVENTS: u64 = 65_536;
 
+/// Events, each with the place that it changed.
+type Events = Vec<(Dot, Place)>;
+
 /// The data that another replica lacks.
 #[derive(Debug)]
 pub(crate) enum Backlog {
@@ -44,63 +47,74 @@ impl Partition {
         Ok(backlog)
     }
 
+    /// Returns about `page_bytes` of the keys that the missing events have touched.
     fn page_of_backlog(&self, txn: &Txn<'_>, missing: &Context, page_bytes: usize) -> Result<Backlog, StoreError> {
         if missing.len() > MAX_PULLED_EVENTS {
             return Ok(Backlog::Stream);
         }
         let Some(touched) = self.touched_by(txn, missing)? else { return Ok(Backlog::Stream) };
+
         let mut keys = Vec::new();
         let mut bytes = 0;
-        let mut left = touched.len();
+        let mut keys_left = touched.len();
         for (key, events) in touched {
-            let Some(room) = page_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
+            if bytes >= page_bytes {
+                break;
+            }
+            let room = page_bytes - bytes;
+            // The removal of a key does not name its cells, so the receiver needs all of them.
             let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
                 (self.whole_key_state(txn, key, events)?, true)
             } else {
                 self.some_cells_state(txn, key, events, room)?
             };
-            let cells: usize = state.cells.iter().map(size_of_cell).sum();
-            let events: usize = state.events.iter().map(size_of_event).sum();
-            let can_be_streamed = state.cells.len() > 1 || events > page_bytes;
-            if cells + events > page_bytes && can_be_streamed {
+
+            let cell_bytes: usize = state.cells.iter().map(|(id, cell)| size_of_cell(id, cell)).sum();
+            let event_bytes = size_of_events(&state.events);
+            // A stream splits a key between its cells and lists no events. It would not make one large cell smaller.
+            let can_be_streamed = state.cells.len() > 1 || event_bytes > page_bytes;
+            if cell_bytes + event_bytes > page_bytes && can_be_streamed {
                 return Ok(Backlog::Stream);
             }
-            bytes += cells + events;
-            left -= usize::from(is_all);
+            bytes += cell_bytes + event_bytes;
             keys.push(state);
             if !is_all {
                 break;
             }
+            keys_left -= 1;
         }
-        Ok(Backlog::Keys(keys, left > 0))
+        Ok(Backlog::Keys(keys, keys_left > 0))
     }
 
     /// The missing events by key; nothing if the log lacks any, or one concerns the whole partition.
-    #[expect(clippy::type_complexity, reason = "events by key, used here only")]
     pub(super) fn touched_by(
         &self,
         txn: &Txn<'_>,
         missing: &Context,
-    ) -> Result<Option<BTreeMap<Vec<u8>, Vec<(Dot, Place)>>>, StoreError> {
-        let mut touched: BTreeMap<Vec<u8>, Vec<(Dot, Place)>> = BTreeMap::new();
+    ) -> Result<Option<BTreeMap<Vec<u8>, Events>>, StoreError> {
+        let mut touched: BTreeMap<Vec<u8>, Events> = BTreeMap::new();
         let buffered: BTreeMap<Dot, &[u8]> = self.log.buffered().filter(|(dot, _)| missing.contains(dot)).collect();
         for ((first, last), (_, interval)) in missing.stretches().zip(missing.intervals()) {
-            let in_buffer = buffered.range(first..=last).map(|(dot, place)| (Ok(*dot), record::decode(place)));
-            let last = DotTable::Log.record(self.id, &last);
+            let last_path = DotTable::Log.record(self.id, &last);
             let mut found = Vec::new();
             txn.scan(&DotTable::Log.prefix(self.id), &DotTable::Log.record(self.id, &first), &mut |key, place| {
-                if key > last.as_slice() {
+                if key > last_path.as_slice() {
                     return ControlFlow::Break(());
                 }
                 found.push((DotTable::dot_in(key), record::decode::<Place>(place)));
                 ControlFlow::Continue(())
             })?;
-            found.extend(in_buffer);
+            // The newest entries of the log are not stored yet.
+            for (dot, place) in buffered.range(first..=last) {
+                found.push((Ok(*dot), record::decode(place)));
+            }
+            // With an entry missing, there is no telling which key its event has changed.
             if found.len() as u64 != interval.last - interval.first + 1 {
                 return Ok(None);
             }
             for (dot, place) in found {
-                let (dot, place) = (dot?, place?);
+                let dot = dot?;
+                let place = place?;
                 let Some(key) = place.key() else { return Ok(None) };
                 touched.entry(key.to_vec()).or_default().push((dot, place));
             }
@@ -108,10 +122,14 @@ impl Partition {
         Ok(Some(touched))
     }
 
-    fn whole_key_state(&self, txn: &Txn<'_>, key: Vec<u8>, events: Vec<(Dot, Place)>) -> Result<KeyState, StoreError> {
+    fn whole_key_state(&self, txn: &Txn<'_>, key: Vec<u8>, events: Events) -> Result<KeyState, StoreError> {
         let open = self.open(txn, &key)?;
-        let load = |id: CellId| Ok((id.clone(), self.load_cell(txn, &open, id)?.state));
-        let cells = self.cell_ids(txn, &open)?.into_iter().map(load).collect::<Result<_, StoreError>>()?;
+        let ids = self.cell_ids(txn, &open)?;
+        let mut cells = Vec::with_capacity(ids.len());
+        for id in ids {
+            let state = self.load_cell(txn, &open, id.clone())?.state;
+            cells.push((id, state));
+        }
         Ok(KeyState { key: ByteString(key), residual: open.record.residual, cells, whole: true, events })
     }
 
@@ -120,10 +138,10 @@ impl Partition {
         &self,
         txn: &Txn<'_>,
         key: Vec<u8>,
-        events: Vec<(Dot, Place)>,
+        events: Events,
         mut room: usize,
     ) -> Result<(KeyState, bool), StoreError> {
-        let mut by_cell: BTreeMap<CellId, Vec<(Dot, Place)>> = BTreeMap::new();
+        let mut by_cell: BTreeMap<CellId, Events> = BTreeMap::new();
         for (dot, place) in events {
             if let Place::Cell(_, id) = &place {
                 by_cell.entry(id.clone()).or_default().push((dot, place));
@@ -134,14 +152,15 @@ impl Partition {
         let mut events = Vec::new();
         let mut is_all = true;
         for (id, of_cell) in by_cell {
-            let cell = (id.clone(), self.load_cell(txn, &open, id)?.state);
-            let bytes = size_of_cell(&cell) + of_cell.iter().map(size_of_event).sum::<usize>();
+            let state = self.load_cell(txn, &open, id.clone())?.state;
+            let bytes = size_of_cell(&id, &state) + size_of_events(&of_cell);
+            // The first cell is sent whatever its size, or the receiver would never get past it.
             if bytes > room && !cells.is_empty() {
                 is_all = false;
                 break;
             }
             room = room.saturating_sub(bytes);
-            cells.push(cell);
+            cells.push((id, state));
             events.extend(of_cell);
         }
         let residual = open.record.residual;
@@ -151,25 +170,31 @@ impl Partition {
     /// Applies an answer: merges the cells, then adds the events to the clock.
     pub(super) fn apply_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Merged, StoreError> {
         let MissingKeys { keys, clock, residual, .. } = missing;
-        let mut joined = Merged::default();
+        let mut merged = Merged::default();
         for key in keys {
             let mut open = self.open_lossy(txn, &key.key.0)?;
             for (id, state) in &key.cells {
                 let theirs = [clock, residual, &key.residual, &state.residual];
+                // The sender's clock is not kept, since only the listed events are applied in full.
                 let keep = [residual, &key.residual, &state.residual];
-                joined.add(self.join_cell(txn, &mut open, id, &state.live, &theirs, &keep)?);
+                merged.add(self.join_cell(txn, &mut open, id, &state.live, &theirs, &keep)?);
             }
             if key.whole {
-                let unlisted = self.cell_ids(txn, &open)?;
-                let by_id = key.by_id();
-                for id in unlisted.into_iter().filter(|id| !by_id.contains_key(id)) {
+                // A cell that is not listed is empty at the sender, so the dots seen there are removed here.
+                let own_ids = self.cell_ids(txn, &open)?;
+                let listed = key.by_id();
+                for id in own_ids {
+                    if listed.contains_key(&id) {
+                        continue;
+                    }
                     let theirs = [clock, residual, &key.residual];
                     let empty = CellState::default();
-                    joined.add(self.join_cell(txn, &mut open, &id, &empty.live, &theirs, &[residual])?);
+                    merged.add(self.join_cell(txn, &mut open, &id, &empty.live, &theirs, &[residual])?);
                 }
                 open.record.residual.union(&key.residual);
                 open.record.residual.union(residual);
             }
+            // After the joins: with their dots in the clock, the new values would count as seen and removed.
             for (dot, place) in &key.events {
                 if !self.meta.clock.contains(dot) {
                     self.add_to_clock(txn, *dot, place.borrowed());
@@ -177,16 +202,16 @@ impl Partition {
             }
             self.close(txn, open);
         }
-        Ok(joined)
+        Ok(merged)
     }
 }
 
 /// Estimates the size of a cell in a message.
-fn size_of_cell((id, cell): &(CellId, CellState)) -> usize {
+fn size_of_cell(id: &CellId, cell: &CellState) -> usize {
     64 + id.name.len() + key::size_of(cell)
 }
 
-/// Each event names its key and cell.
-fn size_of_event((_, place): &(Dot, Place)) -> usize {
-    64 + place.name_bytes()
+/// Estimates the size of events in a message. Each names its key and cell.
+fn size_of_events(events: &[(Dot, Place)]) -> usize {
+    events.iter().map(|(_, place)| 64 + place.name_bytes()).sum()
 }
