@@ -72,11 +72,11 @@ impl Partition {
         for hidden_key in hidden_keys.iter() {
             let mut open = PlainKey::default();
             for key in keys.iter().filter(|key| is_in_feed(key, hidden_key)) {
-                if pending.is_direct && self.put_plain_entry(txn, (&mut open, hidden_key), key, pending)? {
+                if pending.is_direct && self.put_plain_entry(txn, &mut open, hidden_key, key, pending)? {
                     continue;
                 }
                 let mut own = PendingWrite::new(WriteEnv { is_blind: false, expiry_sweep: None, ..pending.env });
-                if !self.put_plain_entry(txn, (&mut open, hidden_key), key, &mut own)? {
+                if !self.put_plain_entry(txn, &mut open, hidden_key, key, &mut own)? {
                     open.close();
                     self.put_note(txn, hidden_key, (key, &[]), &mut own)?;
                 }
@@ -94,11 +94,13 @@ impl Partition {
     fn put_plain_entry(
         &mut self,
         txn: &mut Txn<'_>,
-        hidden_key: (&mut PlainKey, &[u8]),
+        open: &mut PlainKey,
+        hidden_key: &[u8],
         key: &[u8],
         pending: &mut PendingWrite,
     ) -> Result<bool, StoreError> {
-        PlainWrite::open((self, txn), hidden_key, pending)?.map_or(Ok(false), |mut plain| plain.put_feed_entry(key))
+        let Some(mut plain) = PlainWrite::open(self, txn, open, hidden_key, pending)? else { return Ok(false) };
+        plain.put_feed_entry(key)
     }
 
     fn put_note(

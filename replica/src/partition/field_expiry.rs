@@ -108,7 +108,7 @@ impl Partition {
         });
         seen.extend(ttls.expired_in(&cell.state.live, true, now_ms));
         if !seen.is_empty() {
-            self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, pending);
+            self.put_over(txn, open, cell, &Put::Expired, seen, pending);
         }
         if leaves_record {
             let now = pending.env.timestamp;

@@ -9,7 +9,7 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::Failure;
 use crate::partition::Partition;
 use crate::partition::open::{OpenCell, OpenKey};
-use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::pending::{Labelled, PendingWrite, Put};
 use crate::store::Txn;
 
 /// Once an actor has this many addends in a cell, its next one absorbs them.
@@ -122,7 +122,8 @@ impl Partition {
             let folded = if own.len() < MAX_ADDENDS { &[][..] } else { &own };
             let sum = number::sum(&folded.iter().map(|(_, text)| *text).chain([&text[..]]).collect::<Vec<_>>());
             let seen = folded.iter().map(|(dot, _)| **dot).collect();
-            self.put_over(txn, open, cell, (&Put::Value(&sum), &[Label::Addend]), seen, pending);
+            let new = Labelled { put: &Put::Value(&sum), labels: &[Label::Addend] };
+            self.put_labelled(txn, open, cell, new, seen, pending);
             return Ok(());
         };
         match reading::tallies(live).increment(&self.mint(), exact) {

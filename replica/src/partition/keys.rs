@@ -5,36 +5,33 @@ pub(super) mod feed;
 pub(super) mod frozen;
 mod moving;
 mod plain;
+mod ranks;
 mod strings;
+mod write;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::ops::{Bound, ControlFlow, Range};
+use std::ops::ControlFlow;
 
-use crdt::rules::Label;
 use crdt::{Hlc, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Actor, Dot, PartitionId};
+use crate::id::{Dot, PartitionId};
 use crate::model::namespace::Namespace;
-use crate::model::place::{CellId, CellKind};
-use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observed, Read, Write, Written};
+use crate::model::place::CellKind;
+use crate::operation::{CELL_BYTES, Failure, Found, KeyCount, Read};
 use crate::partition::Partition;
 use crate::partition::eviction::{Evictable, EvictionCandidate};
 use crate::partition::expiry::{Ttls, hide_expired};
-use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
 use crate::partition::meter::MemoryMeter;
 use crate::partition::noted::{Noted, WriteNote};
-use crate::partition::open::OpenKey;
-use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::pending::PendingWrite;
 use crate::partition::plain::PlainKey;
-use crate::partition::rank_index::{IndexBuilder, RankIndex, RankIndexes, SortKey};
 use crate::partition::reach::CallScope;
-use crate::partition::target::Target;
 use crate::partition::walk::{Start, VisitCell};
-use crate::record::{KeyHash, value_bytes};
+use crate::record::KeyHash;
 use crate::store::Txn;
 
 /// The keys of one partition during one [call](crate::Procedures::call). Reads see the call's own writes.
@@ -276,17 +273,6 @@ impl<'a, 's> Keys<'a, 's> {
         Ok(self.partitions.current().due_between(self.txn, (from_ms, u64::MAX), count)?.0)
     }
 
-    /// Removes the partition's keys of a namespace, or with `None` of all.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn clear(&mut self, namespace: Option<Namespace>) -> Result<Written, Failure> {
-        let mut own = self.begin_write()?;
-        self.partitions.current_mut().clear(self.txn, namespace, &mut own)?;
-        let written = own.outcome.clone();
-        self.end_write(own).map(|()| written)
-    }
-
     /// Returns the digest of a key's live dots, or 0 if it is absent. Compare digests to detect a change.
     ///
     /// # Errors
@@ -319,132 +305,6 @@ impl<'a, 's> Keys<'a, 's> {
         Ok(if digest == 0 { 0 } else { self.partitions.current().caches.watches.version(&key, digest) })
     }
 
-    /// Changes a key.
-    ///
-    /// # Errors
-    /// [`Failure`], among them that the key is of another type; then nothing is changed by this write.
-    pub fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
-        let mut own = self.begin_write()?;
-        let key = self.locate(key)?;
-        self.partitions.current_mut().write_key(self.txn, &key, write, &mut own)?;
-        let written = own.outcome.clone();
-        self.end_write(own).map(|()| written)
-    }
-
-    /// Replaces a cell with these values as siblings, of which the last is the winner; a member takes no values. The
-    /// key may show another type: this recreates the conflicts that a backup has recorded.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        let key = self.locate(key)?;
-        self.partitions.current_mut().put_siblings(self.txn, &key, cell, values, &mut own)?;
-        self.end_write(own)
-    }
-
-    /// Replaces the winner of a string, and its equals, with a value that was computed from it. Other siblings stay.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn edit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
-            partition.edit(txn, open, (value, false), own)
-        })
-    }
-
-    /// Replaces all siblings of a string with a value that was computed from them. It keeps their longest TTL.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn join(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
-            partition.edit(txn, open, (value, true), own)
-        })
-    }
-
-    /// Replaces a cell with a value that merges as its label says: [`Label::Greatest`] or [`Label::Least`].
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn put_labelled(
-        &mut self,
-        key: &[u8],
-        cell: &CellId,
-        value: &[u8],
-        label: Label<Actor>,
-    ) -> Result<(), Failure> {
-        self.change(key, Target::Cell(cell), |partition, txn, open, own| {
-            let cell = partition.load_cell(txn, open, cell.clone())?;
-            let seen = cell.state.live.dots().copied().collect();
-            partition.put_over(txn, open, cell, (&Put::Value(value), &[label]), seen, own);
-            Ok(())
-        })
-    }
-
-    /// Adds a finite number that does not fit a [`Decimal`](crdt::Decimal), given as text, to the number in a cell.
-    /// Every node needs [`Capabilities::LABELS`](crate::Capabilities::LABELS) to read the sum.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn add_inexact(&mut self, key: &[u8], cell: &CellId, by: &[u8]) -> Result<(), Failure> {
-        self.change(key, Target::Cell(cell), |partition, txn, open, own| {
-            open.restore_value();
-            partition.add(txn, open, partition.load_cell(txn, open, cell.clone())?, Amount::Text(by), own)
-        })
-    }
-
-    /// Makes the values of a string that have these dots expire at a time; with no dots, the rest of the key. Other TTLs of
-    /// the key stay.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn expire_only(&mut self, key: &[u8], values: &[Dot], at_ms: u64) -> Result<(), Failure> {
-        self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
-            partition.set_ttl_of(txn, open, (values, at_ms), own)
-        })
-    }
-
-    /// Makes what is seen of a hash field expire at a time, or with `None` never. Every node needs
-    /// [`Capabilities::FIELD_TTLS`](crate::Capabilities::FIELD_TTLS).
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn expire_field(&mut self, key: &[u8], field: &[u8], at_ms: Option<u64>) -> Result<(), Failure> {
-        let id = CellId::field(field);
-        self.change(key, Target::AnyType(&id), |partition, txn, open, own| {
-            let cell = partition.load_cell(txn, open, id.clone())?;
-            if cell.was_present {
-                partition.set_field_ttl(txn, open, cell, at_ms, own);
-            }
-            Ok(())
-        })
-    }
-
-    /// Writes what a key shows again under new dots, so that it survives a concurrent removal. Values keep their times,
-    /// so a concurrent overwrite still shows, and the increments of other actors become part of a counter's value. O(cells).
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn rewrite(&mut self, key: &[u8]) -> Result<(), Failure> {
-        self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
-            txn.check_budget(open.record.cell_count)?;
-            let ids = partition.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline);
-            ids.into_iter().try_for_each(|id| partition.rewrite_cell(txn, open, id, own))
-        })
-    }
-
-    /// As [`Keys::rewrite`], for one hash field.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn rewrite_field(&mut self, key: &[u8], field: &[u8]) -> Result<(), Failure> {
-        let id = CellId::field(field);
-        self.change(key, Target::AnyType(&id), |partition, txn, open, own| {
-            partition.rewrite_cell(txn, open, id.clone(), own)
-        })
-    }
-
     /// Returns about `count` stored keys that may be evicted, from a hash on, and those that expire first. Keys that clients
     /// no longer see are among them.
     ///
@@ -457,57 +317,6 @@ impl<'a, 's> Keys<'a, 's> {
         count: usize,
     ) -> Result<Vec<EvictionCandidate>, StoreError> {
         self.partitions.current().eviction_candidates(self.txn, which, (from, count), self.now_ms())
-    }
-
-    fn change(
-        &mut self,
-        key: &[u8],
-        target: Target<'_>,
-        change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), StoreError>,
-    ) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        let key = self.locate(key)?;
-        self.partitions
-            .current_mut()
-            .change_key(self.txn, &key, target, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
-        self.end_write(own)
-    }
-
-    fn begin_write(&mut self) -> Result<PendingWrite, Failure> {
-        self.open_key.get_mut().close();
-        if self.access == Access::ReadOnly { Err(Failure::LooksOnly) } else { Ok(self.pending_write.nested()) }
-    }
-
-    /// Adds a write to the call, and checks the memory that the call's writes take.
-    fn end_write(&mut self, mut own: PendingWrite) -> Result<(), Failure> {
-        let is_alone = self.partitions.current().is_alone();
-        let last_event = own.changes.last().map(|change| (self.partition(), change.dot));
-        self.pending_write.last_event = last_event.or(self.pending_write.last_event).or(own.last_event);
-        if self.pending_write.is_direct {
-            self.pending_write.push_unlisted(&own.changes);
-            self.pending_write.outcome.changed += own.outcome.changed;
-            self.pending_write.notes.append(own.notes);
-            return Ok(self.check_direct_bytes()?);
-        }
-        for change in &mut own.changes {
-            // No replica is sent these events, so a value that is rewritten many times is held only once.
-            change.entry.take_if(|_| is_alone);
-            self.delta_bytes += change.entry.as_ref().map_or(0, |entry| change.place.name_bytes() + value_bytes(entry));
-        }
-        // Dots of different partitions cannot be told apart.
-        let partition = self.partition();
-        if !own.changes.is_empty() && *self.first_written_partition.get_or_insert(partition) != partition {
-            own.outcome.own = Observed::default();
-        }
-        self.pending_write.add(own);
-        Ok(self.memory_meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
-    }
-
-    /// Checks the memory that the writes of a direct call take.
-    #[inline]
-    fn check_direct_bytes(&self) -> Result<(), StoreError> {
-        let delta_bytes = self.pending_write.delta.as_ref().map_or(0, |delta| delta.changes.len());
-        self.memory_meter.check(delta_bytes.max(self.txn.put_bytes()))
     }
 
     /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).
@@ -558,25 +367,6 @@ impl<'a, 's> Keys<'a, 's> {
         }
     }
 
-    /// Passes the rank index of the unexpired cells of a kind to `then`.
-    fn with_rank_index<R>(
-        &self,
-        key: &[u8],
-        kind: CellKind,
-        then: impl FnOnce(&RankIndex) -> R,
-    ) -> Result<R, StoreError> {
-        let stored = self.locate(key)?;
-        if self.ttls_if_expired(&stored)?.is_none() {
-            return self.partitions.current().with_rank_index(self.txn, &stored, kind, then);
-        }
-        let mut builder = IndexBuilder::new(kind);
-        self.walk(key, kind, Start::First, &mut |name, cell| {
-            builder.add(name, &reading::winner(&cell.live).unwrap_or_default());
-            ControlFlow::Continue(())
-        })?;
-        Ok(RankIndexes::default().build(key, builder, then))
-    }
-
     /// Visits cells as [`Keys::walk`] does, for a caller that keeps them: each is charged against the call's limit.
     ///
     /// # Errors
@@ -604,95 +394,5 @@ impl<'a, 's> Keys<'a, 's> {
     /// The call is over its limit.
     pub fn charge_cell(&self, bytes: usize) -> Result<(), StoreError> {
         self.memory_meter.charge(CELL_BYTES + bytes)
-    }
-
-    /// Copies a name out of a rank index, and charges it.
-    fn copy_charged(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
-        self.memory_meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
-    }
-
-    /// Returns the names and scores of the present cells of one kind in a range of ranks.
-    ///
-    /// [`CellKind::Score`] is ordered by score and then by name; a score that is not a number has no rank. Other kinds
-    /// are ordered by name and have score 0. O(log cells + results) if the key's rank index was used within the last
-    /// minute, otherwise O(cells log cells).
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn at_places(&self, key: &[u8], kind: CellKind, ranks: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.with_rank_index(key, kind, |index| index.at(ranks).map(|it| self.copy_charged(it)).collect())?
-    }
-
-    /// Returns the number of ranked cells of a kind. Costs as [`Keys::at_places`] does.
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn places(&self, key: &[u8], kind: CellKind) -> Result<u64, StoreError> {
-        self.with_rank_index(key, kind, RankIndex::len)
-    }
-
-    /// Returns the cells at each of these ranks, as [`Keys::at_places`] does, while their names fit in `limit_bytes`.
-    /// O(places log cells).
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn at_each(
-        &self,
-        key: &[u8],
-        kind: CellKind,
-        ranks: &[u64],
-        limit_bytes: usize,
-    ) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.with_rank_index(key, kind, |index| {
-            let mut bytes = 0;
-            let fitting = index.at_each(ranks).take_while(|(name, _)| {
-                bytes += name.len();
-                bytes <= limit_bytes
-            });
-            fitting.map(|it| self.copy_charged(it)).collect()
-        })?
-    }
-
-    /// Returns the rank of a cell, if it has one. Costs as [`Keys::at_places`] does.
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn place(&self, key: &[u8], cell: &CellId) -> Result<Option<u64>, StoreError> {
-        let sort_key = match self.value(key, cell.kind, &cell.name)? {
-            (Some(CellKind::Score), Some(score)) => SortKey::of_score(&score),
-            _ => {
-                let found = self.read(key, &Read::Cells(vec![cell.clone()]))?;
-                found.cell(cell).map_or(SortKey::Unranked, |state| SortKey::of(cell.kind, &state.live))
-            }
-        };
-        let SortKey::At(score) = sort_key else { return Ok(None) };
-        self.with_rank_index(key, cell.kind, |index| index.rank(score, &cell.name))
-    }
-
-    /// Returns the ranks of the cells with names in this range, or `None` unless all cells have the same score. Costs
-    /// as [`Keys::at_places`] does.
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn places_named(
-        &self,
-        key: &[u8],
-        kind: CellKind,
-        (least, greatest): (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> Result<Option<Range<u64>>, StoreError> {
-        self.with_rank_index(key, kind, |index| index.ranks_by_name(least, greatest))
-    }
-
-    /// Returns the ranks of the cells with scores in this range. Costs as [`Keys::at_places`] does.
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn places_between(
-        &self,
-        key: &[u8],
-        least: Bound<f64>,
-        greatest: Bound<f64>,
-    ) -> Result<Range<u64>, StoreError> {
-        self.with_rank_index(key, CellKind::Score, |index| index.ranks_by_score(least, greatest))
     }
 }

@@ -51,18 +51,24 @@ fn is_from(dot: &Dot, first: &Dot) -> bool {
     dot.actor == first.actor && dot.counter >= first.counter
 }
 
+#[inline]
+fn is_same_key(one: &Change, next: &Change) -> bool {
+    one.place.key().is_some() && one.place.key() == next.place.key()
+}
+
+#[inline]
+fn is_same_cell(one: &Change, next: &Change) -> bool {
+    matches!(one.place, Place::Cell(..)) && one.place == next.place
+}
+
 impl Partition {
     /// Applies the events of one command, received from its coordinator.
     pub(crate) fn apply_delta(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Merged, StoreError> {
         self.checksums.begin();
         let is_of_delta = |dot: &Dot| changes.first().is_some_and(|first| is_from(dot, &first.dot));
-        let joined = self.apply_changes(txn, changes, is_of_delta);
-        if txn.is_over_budget() {
-            self.checksums.roll_back()
-        } else {
-            self.checksums.commit()
-        }
-        joined
+        let merged = self.apply_changes(txn, changes, is_of_delta);
+        self.end_delta(txn);
+        merged
     }
 
     /// Applies a packed delta whose needs are met. Its plain changes are not unpacked. Returns its last timestamp too.
@@ -78,36 +84,64 @@ impl Partition {
     ) -> Result<(Merged, Hlc), StoreError> {
         self.checksums.begin();
         let mut latest = Hlc::default();
+        let merged = self.apply_packed_changes(txn, changes, &mut latest, is_valid);
+        self.end_delta(txn);
+        Ok((merged?, latest))
+    }
+
+    /// Applies the events of a packed delta, and raises `latest` to their timestamps.
+    #[inline]
+    fn apply_packed_changes(
+        &mut self,
+        txn: &mut Txn<'_>,
+        changes: &mut DeltaReader<'_>,
+        latest: &mut Hlc,
+        is_valid: impl Fn(&Self, &Change) -> bool,
+    ) -> Result<Merged, StoreError> {
         let first = changes.next;
-        let mut apply = || {
-            // Nothing counts as expired, since the author's events decide what is removed.
-            let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
-            let mut open = PlainKey::default();
-            while let Some(key) = changes.next_plain_key()
-                && let Some(mut plain) = PlainWrite::open((&mut *self, &mut *txn), (&mut open, key), &mut pending)?
-                && plain.apply_run(changes, &mut latest)?
-            {
-                open.close();
+        // Nothing counts as expired, since the author's events decide what is removed.
+        let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
+        let mut open = PlainKey::default();
+        while let Some(key) = changes.next_plain_key() {
+            let Some(mut plain) = PlainWrite::open(self, txn, &mut open, key, &mut pending)? else { break };
+            if !plain.apply_run(changes, latest)? {
+                break;
             }
-            if changes.is_at_end() {
-                return Ok(Merged::default());
-            }
-            let rest = changes.into_changes()?;
-            if !rest.iter().all(|change| is_valid(self, change)) {
-                return Err(StoreError("a delta names events that cannot exist".to_owned()));
-            }
-            changes.next.counter += rest.len() as u64;
-            latest = rest.iter().filter_map(|change| change.entry.as_ref()).fold(latest, |at, entry| entry.at.max(at));
-            txn.check_budget(rest.len() as u64)?;
-            self.apply_changes(txn, &rest, |dot| is_from(dot, &first))
-        };
-        let merged = apply();
-        if txn.is_over_budget() {
-            self.checksums.roll_back()
-        } else {
-            self.checksums.commit()
+            open.close();
         }
-        merged.map(|merged| (merged, latest))
+        if changes.is_at_end() {
+            return Ok(Merged::default());
+        }
+
+        // Events apply in order, so the first that is not plain takes all later ones to the general code.
+        let rest = changes.into_changes()?;
+        if !rest.iter().all(|change| is_valid(self, change)) {
+            return Err(StoreError("a delta names events that cannot exist".to_owned()));
+        }
+        changes.next.counter += rest.len() as u64;
+        for change in &rest {
+            if let Some(entry) = &change.entry {
+                *latest = entry.at.max(*latest);
+            }
+        }
+        txn.check_budget(rest.len() as u64)?;
+        self.apply_changes(txn, &rest, |dot| is_from(dot, &first))
+    }
+
+    /// Keeps the changes that a delta has made to the checksums, unless it went over the transaction's budget.
+    #[inline]
+    fn end_delta(&mut self, txn: &Txn<'_>) {
+        if txn.is_over_budget() {
+            self.checksums.roll_back();
+        } else {
+            self.checksums.commit();
+        }
+    }
+
+    /// Returns the first event that the clock lacks. A delta may arrive twice, or after anti-entropy has brought it.
+    #[inline]
+    fn first_new<'c>(&self, changes: &'c [Change]) -> Option<&'c Change> {
+        changes.iter().find(|change| !self.meta.clock.contains(&change.dot))
     }
 
     /// Applies events of a delta. `is_of_delta` tells the dots of those that are applied already.
@@ -117,20 +151,22 @@ impl Partition {
         changes: &[Change],
         is_of_delta: impl Fn(&Dot) -> bool,
     ) -> Result<Merged, StoreError> {
-        let mut joined = Merged::default();
-        for of_key in changes.chunk_by(|one, next| one.place.key().is_some() && one.place.key() == next.place.key()) {
-            let Some(change) = of_key.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
+        let mut merged = Merged::default();
+        // A key's record is loaded and stored once for its consecutive events.
+        for of_key in changes.chunk_by(is_same_key) {
+            let Some(change) = self.first_new(of_key) else { continue };
             let Some(key) = change.place.key() else {
+                // An event without a key clears the partition.
                 self.remove_all_seen(txn, &change.seen)?;
                 self.add_to_clock(txn, change.dot, change.place.borrowed());
                 continue;
             };
             let mut open = self.open_with_stub(txn, key).or_else(|_| self.open_lossy(txn, key))?;
             // Several siblings that are written at once are one change of their cell.
-            for group in of_key.chunk_by(|one, next| matches!(one.place, Place::Cell(..)) && one.place == next.place) {
-                let Some(change) = group.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
+            for group in of_key.chunk_by(is_same_cell) {
+                let Some(change) = self.first_new(group) else { continue };
                 if let Place::Cell(_, id) = &change.place {
-                    joined.add(self.apply_cell_changes(txn, &mut open, id, group, &is_of_delta)?);
+                    merged.add(self.apply_cell_changes(txn, &mut open, id, group, &is_of_delta)?);
                 } else {
                     self.remove_seen_in_key(txn, &mut open, &change.seen)?;
                     self.add_to_clock(txn, change.dot, change.place.borrowed());
@@ -138,7 +174,7 @@ impl Partition {
             }
             self.save(txn, &mut open);
         }
-        Ok(joined)
+        Ok(merged)
     }
 
     /// Returns whether each new patch of a delta will find the value that it changes.
@@ -146,12 +182,11 @@ impl Partition {
         let mut written = Context::new();
         for change in changes.iter().filter(|change| !self.meta.clock.contains(&change.dot)) {
             if change.is_patch() {
-                let (Some(key), Some((base, _))) = (change.place.key(), patch_in(change, self.limits.cell_bytes))
-                else {
-                    return false;
-                };
+                let Some(key) = change.place.key() else { return false };
+                let Some((base, _)) = patch_in(change, self.limits.cell_bytes) else { return false };
                 let Ok(mut open) = self.open_with_stub(txn, key) else { return false };
                 let cell = Self::take_value(&mut open);
+                // The base may come earlier in this delta. It is not added if it was already removed here.
                 let will_be_written = written.contains(&base) && !self.has_seen(&open, &cell, &base);
                 if cell.state.live.get(&base).is_none() && !will_be_written {
                     return false;
@@ -171,21 +206,26 @@ impl Partition {
         changes: &[Change],
         is_of_delta: &dyn Fn(&Dot) -> bool,
     ) -> Result<Merged, StoreError> {
-        let mut joined = Merged::default();
+        let mut merged = Merged::default();
         let mut cell = match id.kind {
             CellKind::Value => Self::take_value(open),
             _ => self.load_lossy(txn, open, id.clone())?,
         };
+
         // Plain replication (everything here was seen by the author) is no merge.
         // Of several events of one command, the first has seen the old dots, and the next only the first.
         let unseen = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
         let is_concurrent = |dot: &Dot| !is_of_delta(dot) && unseen.clone().all(|change| !change.seen.contains(dot));
         let merges = cell.state.live.dots().any(is_concurrent);
-        // Equal siblings count as one.
-        if let Some(large) = open.large_value.take_if(|_| merges && id.kind == CellKind::Value) {
+        // Equal siblings count as one, so the note of a merge needs the bytes of a large value.
+        if merges
+            && id.kind == CellKind::Value
+            && let Some(large) = open.large_value.take()
+        {
             large.restore(&mut cell.state.live);
         }
-        let before = merges.then(|| cell.state.live.clone());
+        let before = if merges { Some(cell.state.live.clone()) } else { None };
+
         for change in changes {
             if self.meta.clock.contains(&change.dot) {
                 continue;
@@ -199,10 +239,10 @@ impl Partition {
             }
         }
         if let Some(before) = before {
-            joined.record_merge(&open.key, id, &before, &cell.state.live);
+            merged.record_merge(&open.key, id, &before, &cell.state.live);
         }
         self.store_cell(txn, open, cell);
-        Ok(joined)
+        Ok(merged)
     }
 
     /// Applies an event to a cell: removes the dots it had seen, and adds its dot unless already seen here.
@@ -226,6 +266,7 @@ impl Partition {
         debug_assert!(cell.state.live.dots().all(is_concurrent), "no sibling has been seen by another");
         // After the insertion: with the dot in the clock, the event would count as seen and removed.
         self.add_to_clock(txn, change.dot, change.place.borrowed());
+        // The author has replaced dots that have yet to arrive here. The residual keeps them from becoming live.
         if !self.meta.clock.covers(&change.seen) {
             cell.state.residual.union(&change.seen);
         }
@@ -244,6 +285,7 @@ impl Partition {
         Ok(())
     }
 
+    /// Removes the seen dots from every key, and keeps a residual for those that have yet to arrive.
     pub(crate) fn remove_all_seen(&mut self, txn: &mut Txn<'_>, seen: &Context) -> Result<(), StoreError> {
         let mut keys = RecordCursor::new(record::keys(self.id));
         let is_done = self.remove_all_by_prefix(txn, seen)?;
@@ -286,10 +328,11 @@ impl Partition {
         theirs: &[&Context],
         keep: &[&Context],
     ) -> Result<Merged, StoreError> {
-        let mut joined = Merged::default();
+        let mut merged = Merged::default();
         let mut cell = self.load_lossy(txn, open, id.clone())?;
         let before = cell.state.live.clone();
         let mut after = before.clone();
+        // A damaged cell has lost its dots, not removed them. Under its own context, the join would keep them out.
         let is_restored = theirs.first().is_some_and(|clock| self.is_restored_by(&cell, clock));
         let own = if is_restored { [&self.empty_context; 6] } else { self.context_of(open, &cell) };
         match after.join(&own[..], live, theirs) {
@@ -301,27 +344,39 @@ impl Partition {
                 }
                 cell.state.live = after;
                 if outcome.changed() {
-                    joined.record_merge(&open.key, id, &before, &cell.state.live);
+                    merged.record_merge(&open.key, id, &before, &cell.state.live);
                 }
             }
-            Err(reused) => joined.reused_dot = Some(reused.0),
+            Err(reused) => merged.reused_dot = Some(reused.0),
         }
-        keep.iter().filter(|context| !context.is_empty()).for_each(|context| cell.state.residual.union(context));
+        for context in keep {
+            if !context.is_empty() {
+                cell.state.residual.union(context);
+            }
+        }
         self.store_cell(txn, open, cell);
-        Ok(joined)
+        Ok(merged)
     }
 
     /// Merges another state of one key, which leaves the clock unchanged and the copy out of causal order. It is for the
     /// repair of damage, and for a read that is rolled back afterwards.
     pub(crate) fn repair(&mut self, txn: &mut Txn<'_>, key: &KeyState, clock: &Context) -> Result<Merged, StoreError> {
-        let mut joined = Merged::default();
+        let mut merged = Merged::default();
         let mut open = self.open_lossy(txn, &key.key.0)?;
         let empty = CellState::default();
-        let listed: Vec<_> = key.cells.iter().map(|(id, state)| (id.clone(), state)).collect();
-        let unlisted = if key.whole { self.cell_ids(txn, &open)? } else { Vec::new() };
-        let by_id = key.by_id();
-        let unlisted = unlisted.into_iter().filter(|id| !by_id.contains_key(id));
-        let all: Vec<_> = listed.into_iter().chain(unlisted.map(|id| (id, &empty))).collect();
+        let mut all: Vec<_> = key.cells.iter().map(|(id, state)| (id.clone(), state)).collect();
+        if key.whole {
+            // A cell that a whole key does not list is empty there, so the dots seen there are removed here.
+            let own_ids = self.cell_ids(txn, &open)?;
+            let listed = key.by_id();
+            for id in own_ids {
+                if !listed.contains_key(&id) {
+                    all.push((id, &empty));
+                }
+            }
+        }
+
+        // The clock does not advance, so a residual has to remember what the other replica has seen and replaced.
         let live: Context = key.cells.iter().flat_map(|(_, state)| state.live.dots().copied()).collect();
         let mut removed = self.meta.clock.lacking(clock).minus(&live);
         removed.union(&key.residual);
@@ -329,13 +384,13 @@ impl Partition {
         let of_each = if key.whole { &Context::new() } else { &removed };
         for (id, state) in all {
             let theirs = [clock, &key.residual, &state.residual];
-            joined.add(self.join_cell(txn, &mut open, &id, &state.live, &theirs, &[of_each, &state.residual])?);
+            merged.add(self.join_cell(txn, &mut open, &id, &state.live, &theirs, &[of_each, &state.residual])?);
         }
         if key.whole {
             open.record.residual.union(&removed);
         }
         self.close(txn, open);
-        Ok(joined)
+        Ok(merged)
     }
 }
 
@@ -346,10 +401,8 @@ impl Merged {
     }
 
     pub(crate) fn record_merge(&mut self, key: &[u8], cell: &CellId, before: &Cell, after: &Cell) {
-        let missing =
-            |from: &Cell, of: &Cell| of.dots().filter(|dot| from.get(dot).is_none()).copied().collect::<Vec<_>>();
-        let dots_in = missing(before, after);
-        let dots_out = missing(after, before);
+        let dots_in = dots_only_in(after, before);
+        let dots_out = dots_only_in(before, after);
         if (!dots_in.is_empty() || !dots_out.is_empty()) && !feed::is_hidden(key) {
             self.merge_notes.push(MergeNote {
                 key: key.to_vec(),
@@ -371,4 +424,9 @@ fn is_reset(dot: &Dot, entry: &Entry) -> bool {
 /// Returns the number of siblings that the cell shows. A member, which has no value, counts as one.
 fn sibling_count(cell: &Cell) -> usize {
     reading::siblings(cell).len().max(usize::from(reading::is_present(cell)))
+}
+
+/// Returns the dots that are live in `cell` and not in `other`.
+fn dots_only_in(cell: &Cell, other: &Cell) -> Vec<Dot> {
+    cell.dots().filter(|dot| other.get(dot).is_none()).copied().collect()
 }

@@ -2,9 +2,10 @@
 
 use std::num::NonZeroU64;
 
+use crdt::rules::Label;
 use crdt::{Content, Hlc, Tallies};
 
-use crate::id::{Dot, Entry, PartitionId};
+use crate::id::{Actor, Dot, Entry, PartitionId};
 use crate::message::Change;
 use crate::operation::Written;
 use crate::pack::delta::{DeltaPacker, PlainChange};
@@ -20,6 +21,12 @@ pub(super) enum Put<'a> {
     Expired,
     /// Nothing, not even the record of increments that were cancelled before.
     Evicted,
+}
+
+/// The new content of a cell, with the labels that say how it merges.
+pub(super) struct Labelled<'a> {
+    pub(super) put: &'a Put<'a>,
+    pub(super) labels: &'a [Label<Actor>],
 }
 
 /// The time and circumstances of a write.

@@ -139,7 +139,7 @@ impl Partition {
                 let cell = self.load_cell(txn, open, id)?;
                 let seen = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
                 if !seen.is_empty() {
-                    self.put_over(txn, open, cell, (&Put::Expired, &[]), seen.into_iter().collect(), pending);
+                    self.put_over(txn, open, cell, &Put::Expired, seen.into_iter().collect(), pending);
                 }
             }
         }

@@ -1,26 +1,36 @@
 //! Executes writes: chooses the dots to replace and mints new ones. The rest of a type's behaviour is in how it is
 //! read.
 
+mod content;
+mod remove;
+
 use crdt::rules::{Label, number};
-use crdt::{Content, Tallies, reading};
+use crdt::{Content, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Actor, Dot, Entry, Seen};
+use crate::id::{Actor, Dot, Entry};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write};
 use crate::partition::Partition;
-use crate::partition::cursor::CellCursor;
 use crate::partition::expiry::{inherited_ms, is_expiry_record};
+use crate::partition::meta::LiveMeta;
 use crate::partition::open::{Digest, OpenCell, OpenKey};
-use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::pending::{Labelled, PendingWrite, Put};
 use crate::partition::plain::{PlainKey, PlainWrite};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
-use crate::partition::removal::is_counter_content;
 use crate::partition::target::Target;
 use crate::record::{self, value_bytes};
 use crate::store::Txn;
+
+/// The siblings of a string that an edit replaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replaces {
+    /// The winner and its equals.
+    Winner,
+    AllSiblings,
+}
 
 impl Partition {
     /// Keeps or undoes the changes that a write has made to the checksums.
@@ -32,7 +42,9 @@ impl Partition {
             Some(Failure::Store(_)) => self.checksums.commit(),
             Some(_) => self.checksums.roll_back(),
         }
-        self.feeds.iter_mut().for_each(|feeds| feeds.roll_back());
+        if let Some(feeds) = &mut self.feeds {
+            feeds.roll_back();
+        }
     }
 
     /// Executes a write to one key.
@@ -43,12 +55,15 @@ impl Partition {
         write: &Write,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
+        // A plain key needs no merge rule, so its records are changed without building cells or contexts.
         let mut open = PlainKey::default();
-        let Some(mut plain) = PlainWrite::open((self, txn), (&mut open, key), pending)? else {
+        let Some(mut plain) = PlainWrite::open(self, txn, &mut open, key, pending)? else {
             return self.write_any_key(txn, key, write, pending);
         };
         let (applied, rest) = plain.write(write)?;
-        rest.map_or(Ok(()), |rest| self.write_any_key(txn, key, &rest, pending))?;
+        if let Some(rest) = rest {
+            self.write_any_key(txn, key, &rest, pending)?;
+        }
         pending.outcome.changed += applied.changed;
         pending.outcome.number = applied.number.or(pending.outcome.number);
         Ok(())
@@ -79,10 +94,10 @@ impl Partition {
     ) -> Result<(), Failure> {
         // Its name does not matter: no such cell exists yet.
         let of_kind = CellId { kind: cell.kind, name: Vec::new() };
-        self.change_key(txn, key, Target::Cell(&of_kind), pending, |this, txn, open, writing| {
-            writing.outcome.changed += 1;
+        self.change_key(txn, key, Target::Cell(&of_kind), pending, |this, txn, open, pending| {
+            pending.outcome.changed += 1;
             let cell = OpenCell { old_sort_key: SortKey::Unranked, ..OpenCell::absent(cell) };
-            this.put(txn, open, cell, &Put::Value(value), writing);
+            this.put(txn, open, cell, &Put::Value(value), pending);
             Ok(())
         })
     }
@@ -96,17 +111,18 @@ impl Partition {
         values: &[ByteString],
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        self.change_key(txn, key, Target::AnyType(id), pending, |this, txn, open, writing| {
+        self.change_key(txn, key, Target::AnyType(id), pending, |this, txn, open, pending| {
             let cell = this.load_cell(txn, open, id.clone())?;
             if id.kind == CellKind::Member {
-                this.put(txn, open, cell, &Put::Member, writing);
+                this.put(txn, open, cell, &Put::Member, pending);
                 return Ok(());
             }
-            this.put_observed(txn, open, id, values, &Observed::of(&cell.state), writing)
+            this.put_observed(txn, open, id, values, &Observed::of(&cell.state), pending)
         })
     }
 
-    /// Changes one key, if it has the type of the target or does not exist. Expired entries are removed first. A large value is a stub.
+    /// Changes one key, if it has the type of the target or does not exist. Expired entries are removed first.
+    /// A large value is a stub.
     pub(super) fn change_key(
         &mut self,
         txn: &mut Txn<'_>,
@@ -115,20 +131,28 @@ impl Partition {
         pending: &mut PendingWrite,
         change: impl FnOnce(&mut Self, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let events = pending.changes.len();
+        let events_before = pending.changes.len();
         let wanted = target.kind();
         let mut open = OpenKey::absent(key);
         self.load_key(txn, &mut open, Digest::Wanted)??;
         let version = self.caches.watches.begin_write(key, open.record.digest);
+        // A new collection has no cells, so the store need not be asked for each.
         if !open.is_stored && wanted.is_some_and(|kind| kind != CellKind::Value) {
             txn.assume_empty(&record::cells(self.id, key));
         }
+
+        // Expired entries go first, so that the write does not build on them or fail because of their type.
         let mut ttls = self.ttls(txn, &open)?;
         let due = ttls.take_if(|ttls| ttls.passed(pending.now_ms()) > 0);
-        // Expired entries stay if the write is refused. A write that accepts any type never is.
         let fields = self.fields_to_expire(txn, &open, target, pending.now_ms())?;
-        let removes = due.is_some() || !fields.is_empty();
-        let undo = (removes && wanted.is_some()).then(|| Box::new((txn.savepoint(), self.meta.clone(), self.is_dirty)));
+        let has_expired = due.is_some() || !fields.is_empty();
+        // They stay if the write is refused. A write that accepts any type never is.
+        let undo = if has_expired && wanted.is_some() {
+            let savepoint = txn.savepoint();
+            Some(Box::new((savepoint, self.meta.clone(), self.is_dirty)))
+        } else {
+            None
+        };
         if !fields.is_empty() {
             self.expire_fields(txn, &mut open, fields, pending)?;
         }
@@ -136,35 +160,51 @@ impl Partition {
             self.expire(txn, &mut open, &due, pending)?;
             ttls = self.ttls(txn, &open)?;
         }
+
         let before = self.before_write(txn, &open, ttls.as_ref(), pending)?;
-        let scores = open.record.live_cells_by_kind.of(CellKind::Score);
-        if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, pending)) {
-            if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
-                txn.roll_back(&mark);
-                self.meta = meta;
-                self.is_dirty = dirty;
-                self.forget_undone_events();
-                self.forget_expiry_caches();
-                self.caches.rank_indexes.get_mut().roll_back();
+        let scores_before = open.record.live_cells_by_kind.of(CellKind::Score);
+        let outcome =
+            if accepts_kind(&open, wanted) { change(self, txn, &mut open, pending) } else { Err(Failure::WrongType) };
+        if let Err(refused) = outcome {
+            if let Some(undo) = undo {
+                let (savepoint, meta, was_dirty) = *undo;
+                txn.roll_back(&savepoint);
+                self.undo_expiry(meta);
+                self.is_dirty = was_dirty;
             }
             return Err(refused);
         }
-        if pending.changes.len() == events {
+        if pending.changes.len() == events_before {
             // Nothing changed, so nothing is stored.
             return Ok(());
         }
-        let kept_version = version.filter(|_| self.caches.watches.repeats() == pending.changes.len() - events);
+
+        // A watcher must not notice a write whose events all repeat what the key had.
+        let only_repeats = version.is_some() && self.caches.watches.repeats() == pending.changes.len() - events_before;
+        let kept_version = if only_repeats { version } else { None };
         self.after_write(txn, &mut open, &before, pending)?;
         if version.is_some() {
             self.caches.watches.end_write(key, open.record.digest, kept_version, self.minted());
         }
-        if scores < EAGER_INDEX_SCORES && open.record.live_cells_by_kind.of(CellKind::Score) >= EAGER_INDEX_SCORES {
+        // A large sorted set is indexed as it grows, so that no read has to sort it.
+        if scores_before < EAGER_INDEX_SCORES
+            && open.record.live_cells_by_kind.of(CellKind::Score) >= EAGER_INDEX_SCORES
+        {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
         self.save(txn, &mut open);
         Ok(())
     }
 
+    /// Restores the state in memory after the removal of expired entries was rolled back.
+    fn undo_expiry(&mut self, meta: LiveMeta) {
+        self.meta = meta;
+        self.forget_undone_events();
+        self.forget_expiry_caches();
+        self.caches.rank_indexes.get_mut().roll_back();
+    }
+
+    /// Executes a write to a key that is open, and whose type allows it.
     fn write_open(
         &mut self,
         txn: &mut Txn<'_>,
@@ -172,16 +212,20 @@ impl Partition {
         write: &Write,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
+        // A large string stays a stub for the writes that do not need its bytes.
         if !matches!(write, Write::Set(_) | Write::RemoveKey | Write::Put(..)) {
             open.restore_value();
         }
         match write {
             Write::Set(value) => self.set(txn, open, value, pending)?,
             Write::Put(CellKind::Deadline, cells) if cells.iter().all(|(name, _)| name.0.is_empty()) => {
+                // Under new dots, a lock survives the failed command of an earlier term that found it expired.
                 if pending.env.term.is_some() {
                     self.renew(txn, open, pending)?;
                 }
-                cells.iter().try_for_each(|(_, text)| self.set_ttl(txn, open, &text.0, pending))?;
+                for (_, text) in cells {
+                    self.set_ttl(txn, open, &text.0, pending)?;
+                }
             }
             Write::Put(kind, cells) => {
                 for (name, value) in cells {
@@ -227,6 +271,7 @@ impl Partition {
             Write::RemoveObserved(id, observed) => {
                 self.put_observed(txn, open, id, &[], observed, pending)?;
             }
+            // A sweep removes only what has expired, which `change_key` has done.
             Write::RemoveKey if pending.env.expiry_sweep.is_some() => {}
             Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, pending)?,
             Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => return Err(Failure::NotOfOneKey),
@@ -242,6 +287,7 @@ impl Partition {
         value: &[u8],
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
+        // A string is stored in the key's record. Any other cell is an element, a note or a TTL, and has to go.
         if open.record.cell_count > 0 {
             self.remove_key(txn, open, &Put::Nothing, pending)?;
         }
@@ -262,45 +308,67 @@ impl Partition {
     ) {
         let survives = |dot, entry| cell.old_expiry_ms.is_some() && is_expiry_record(dot, entry);
         let seen = cell.state.live.iter().filter(|(dot, entry)| !survives(dot, entry)).map(|(dot, _)| *dot).collect();
-        self.put_over(txn, open, cell, (put, &[]), seen, pending);
+        self.put_over(txn, open, cell, put, seen, pending);
     }
 
-    /// Replaces these dots of a cell. A value gets the labels, and that of a blind write if it is one.
+    /// Replaces these dots of a cell.
+    #[inline]
     pub(super) fn put_over(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         cell: OpenCell,
-        (put, labels): (&Put<'_>, &[Label<Actor>]),
+        put: &Put<'_>,
         seen: Context,
         pending: &mut PendingWrite,
     ) {
-        let mut content = self.content(&cell, &seen, put, &[]);
-        let may_count = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
-        let is_plain = labels.iter().all(|label| matches!(label, Label::Origin(_)));
-        let blind = (pending.env.is_blind && may_count && is_plain).then_some(Label::Blind);
+        self.put_labelled(txn, open, cell, Labelled { put, labels: &[] }, seen, pending);
+    }
+
+    /// Replaces these dots of a cell. A value gets the labels, and that of a blind write if it is one.
+    pub(super) fn put_labelled(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        new: Labelled<'_>,
+        seen: Context,
+        pending: &mut PendingWrite,
+    ) {
+        let mut content = self.content(&cell, &seen, new.put, &[]);
         if let Some(content @ Content::Value { .. }) = &mut content {
-            labels.iter().chain(&blind).for_each(|label| label.attach(&self.mint(), content));
+            for label in new.labels {
+                label.attach(&self.mint(), content);
+            }
+            let may_count = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
+            let has_only_origins = new.labels.iter().all(|label| matches!(label, Label::Origin(_)));
+            if pending.env.is_blind && may_count && has_only_origins {
+                Label::Blind.attach(&self.mint(), content);
+            }
         }
         self.change(txn, open, cell, content, seen, pending);
     }
 
-    /// Replaces the winner of a string and its equals with a value that was computed from it. Other siblings stay,
-    /// unless the value `joins` them all.
+    /// Replaces siblings of a string with a value that was computed from them.
     pub(super) fn edit(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        (value, joins): (&[u8], bool),
+        value: &[u8],
+        replaces: Replaces,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let cell = self.load_cell(txn, open, CellId::value())?;
         let live = &cell.state.live;
         let winner = reading::siblings(live).into_iter().next();
-        let entry = winner
-            .as_ref()
-            .and_then(|it| Some((it.dot, live.get(it.dot)?)))
-            .filter(|(dot, it)| !number::is_increment(dot, it));
+        let entry = if let Some(winner) = &winner
+            && let Some(entry) = live.get(winner.dot)
+            && !number::is_increment(winner.dot, entry)
+        {
+            Some((winner.dot, entry))
+        } else {
+            None
+        };
         let base = entry.and_then(|(dot, entry)| number::value(dot, entry));
         let is_counter = entry.is_none_or(|(dot, entry)| number::is_base(dot, entry));
         let is_replaced = |(dot, entry): &(&Dot, &Entry)| match number::value(dot, entry) {
@@ -310,15 +378,24 @@ impl Partition {
             }
             None => is_counter,
         };
+        let joins = replaces == Replaces::AllSiblings;
         let seen = live.iter().filter(|it| joins || is_replaced(it)).map(|(dot, _)| *dot).collect();
+
         let mut labels = Vec::new();
         if let Some((dot, entry)) = entry {
-            labels.extend(Some(Label::Blind).filter(|blind| blind.is_on(dot, entry)));
+            if Label::Blind.is_on(dot, entry) {
+                labels.push(Label::Blind);
+            }
             let has_ttl = self.ttls(txn, open)?.is_some_and(|ttls| ttls.value_ms(dot, entry).is_some());
-            labels.extend(has_ttl.then(|| Label::Origin(Label::origin(dot, entry).unwrap_or(*dot))));
+            if has_ttl {
+                // A longer TTL that is set concurrently on the original must apply to this value too.
+                let origin = Label::origin(dot, entry).unwrap_or(*dot);
+                labels.push(Label::Origin(origin));
+            }
         }
         pending.outcome.changed += u64::from(!cell.was_present);
-        self.put_over(txn, open, cell, (&Put::Value(value), &labels), seen, pending);
+        let new = Labelled { put: &Put::Value(value), labels: &labels };
+        self.put_labelled(txn, open, cell, new, seen, pending);
         Ok(())
     }
 
@@ -329,9 +406,9 @@ impl Partition {
             Put::Member => Content::Member,
             Put::Nothing | Put::Expired | Put::Evicted => return false,
         };
-        let same = self.unobserved_dot(cell, &content);
-        same.into_iter().for_each(|dot| pending.repeat(self.id, dot));
-        same.is_some()
+        let Some(same) = self.unobserved_dot(cell, &content) else { return false };
+        pending.repeat(self.id, same);
+        true
     }
 
     /// Replaces exactly the observed dots. Several values become siblings; no value means a removal.
@@ -345,147 +422,45 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         let mut cell = self.load_cell(txn, open, id.clone())?;
+        // Siblings that the client has not observed stay, and the whole cell must fit in one message.
         let kept = cell.state.live.iter().filter(|(dot, _)| !observed.context.contains(dot));
         let kept_bytes: usize = kept.map(|(_, entry)| value_bytes(entry)).sum();
         let new_bytes: usize = values.iter().map(|value| value.0.len()).sum();
         if (kept_bytes + new_bytes) as u64 > self.limits.cell_bytes {
             return Err(Failure::TooLarge { limit_bytes: self.limits.cell_bytes });
         }
+
         let puts = values.iter().map(|value| Put::Value(&value.0));
         let puts = if values.is_empty() { vec![Put::Nothing] } else { puts.collect() };
-        let before = pending.notes.are_enabled().then(|| reading::siblings(&cell.state.live).len());
-        let kept_ms = cell.old_expiry_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
-        let kept_ms = kept_ms.and_then(|_| inherited_ms(&cell.state, &observed.context, pending.now_ms()));
+        let siblings_before =
+            if pending.notes.are_enabled() { Some(reading::siblings(&cell.state.live).len()) } else { None };
+        // The new values of a field inherit the TTL of those that they replace, so it is read before they go.
+        let kept_ms = if cell.old_expiry_ms.is_some() && id.kind == CellKind::Field && !values.is_empty() {
+            inherited_ms(&cell.state, &observed.context, pending.now_ms())
+        } else {
+            None
+        };
+
+        // Each event has the client's context and not the previous event's dot, so the values become siblings.
         let mut dots = Vec::new();
         for put in &puts {
-            dots.extend(kept_ms.map(|_| self.mint()));
+            if kept_ms.is_some() {
+                dots.push(self.mint());
+            }
             let content = self.content(&cell, &observed.context, put, &observed.seen);
             self.change_open(txn, open, &mut cell, content, observed.context.clone(), pending);
         }
+
         let siblings = reading::siblings(&cell.state.live).len();
-        before.into_iter().for_each(|before| pending.note_siblings(open, &cell, before, siblings));
+        if let Some(before) = siblings_before {
+            pending.note_siblings(open, &cell, before, siblings);
+        }
         pending.outcome.siblings = siblings as u64;
         match kept_ms {
             Some(ms) => self.set_ttl_of_values(txn, open, cell, (&dots, ms), pending),
             None => self.store_cell(txn, open, cell),
         }
         Ok(())
-    }
-
-    /// A string is removed as a cell; anything else as one event over the whole key, which costs the other
-    /// replicas one event however many cells there are.
-    pub(super) fn remove_key(
-        &mut self,
-        txn: &mut Txn<'_>,
-        open: &mut OpenKey,
-        put: &Put<'_>,
-        pending: &mut PendingWrite,
-    ) -> Result<(), StoreError> {
-        if open.record.is_present() {
-            pending.outcome.changed += 1;
-        }
-        if open.record.cell_count == 0 {
-            let cell = self.load_cell(txn, open, CellId::value())?;
-            if !cell.state.live.is_empty() {
-                self.put(txn, open, cell, put, pending);
-            }
-            return Ok(());
-        }
-        let mut seen = self.meta.clock.clone();
-        seen.union(&open.record.residual);
-        self.remove_plain_cells(txn, open, &seen, true)?;
-        let resets = self.observe_cells(txn, open, put, &mut seen)?;
-        self.record_removed_in_key(txn, open, &seen, &resets)?;
-        let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
-        self.remove_seen_in_key(txn, open, &change.seen)?;
-        self.add_to_clock(txn, change.dot, change.place.borrowed());
-        pending.push_change(change);
-        self.put_resets(txn, open, resets, pending)
-    }
-
-    /// Adds every live dot of the key to `seen`, and returns the counter resets that a removal must record. Residuals
-    /// are not added: they apply only to their own key or cell, and may contain dots of other places that this node has
-    /// not seen.
-    pub(super) fn observe_cells(
-        &self,
-        txn: &Txn<'_>,
-        open: &OpenKey,
-        put: &Put<'_>,
-        seen: &mut Context,
-    ) -> Result<Vec<(CellId, Vec<Seen>)>, StoreError> {
-        if open.record.cell_count > 1 && self.can_remove_by_prefix(txn, Some(open))? {
-            return Ok(Vec::new());
-        }
-        txn.check_budget(open.record.cell_count)?;
-        let mut cells = CellCursor::new(self.id, open);
-        let mut resets = Vec::new();
-        while let Some(listed) = cells.next(txn)? {
-            let cell = self.load_listed(txn, open, listed)?;
-            seen.extend(cell.state.live.dots().copied());
-            if let Some(Content::Reset { seen }) = self.content(&cell, seen, put, &[]) {
-                resets.push((cell.id, seen));
-            }
-        }
-        Ok(resets)
-    }
-
-    pub(super) fn put_resets(
-        &mut self,
-        txn: &mut Txn<'_>,
-        open: &mut OpenKey,
-        resets: Vec<(CellId, Vec<Seen>)>,
-        pending: &mut PendingWrite,
-    ) -> Result<(), StoreError> {
-        for (id, seen) in resets {
-            let cell = self.load_cell(txn, open, id)?;
-            self.change(txn, open, cell, Some(Content::Reset { seen }), Context::new(), pending);
-        }
-        Ok(())
-    }
-
-    /// Builds the content of the new dot. It keeps the marks of replaced counter runs that a live tally still needs, or
-    /// that an event not yet known everywhere might need.
-    pub(super) fn content(
-        &self,
-        cell: &OpenCell,
-        seen: &Context,
-        put: &Put<'_>,
-        observed: &[Seen],
-    ) -> Option<Content<Actor>> {
-        let mut marks = Vec::new();
-        if cell.state.live.iter().any(|(_, entry)| is_counter_content(&entry.content)) || !observed.is_empty() {
-            marks = self.marks(cell, seen, observed, !matches!(put, Put::Expired));
-        }
-        match put {
-            Put::Value(bytes) => Some(Content::Value { bytes: bytes.to_vec(), seen: marks }),
-            Put::Member => Some(Content::Member),
-            Put::Evicted => None,
-            Put::Nothing | Put::Expired if marks.is_empty() => None,
-            Put::Nothing | Put::Expired => Some(Content::Reset { seen: marks }),
-        }
-    }
-
-    fn marks(&self, cell: &OpenCell, seen: &Context, observed: &[Seen], cancels: bool) -> Vec<Seen> {
-        let live = &cell.state.live;
-        let replaced = || live.iter().filter(|(dot, _)| seen.contains(dot));
-        let tallies_of = |(dot, entry): (&'_ Dot, &'_ Entry)| match &entry.content {
-            Content::Tally(tally) => Some((*dot, *tally)),
-            _ => None,
-        };
-        let gone: Vec<_> = replaced().filter(|_| cancels).filter_map(tallies_of).collect();
-        let open_marks = replaced()
-            .flat_map(|(dot, entry)| entry.content.seen().iter().filter(move |mark| !self.is_mark_obsolete(dot, mark)));
-        let wanted = Tallies::new(gone.iter().map(|(dot, tally)| (dot, tally)), open_marks.chain(observed)).reset();
-        let rest: Vec<_> = live.iter().filter(|(dot, _)| !seen.contains(dot)).filter_map(tallies_of).collect();
-        let rest = Tallies::new(rest.iter().map(|(dot, tally)| (dot, tally)), []);
-        let held = replaced().flat_map(|(_, entry)| entry.content.seen()).filter(|mark| rest.needs(mark));
-        let mut marks: Vec<Seen> = wanted.into_iter().filter(|mark| !self.is_alone() || rest.needs(mark)).collect();
-        for mark in held {
-            if !marks.iter().any(|kept| kept.run == mark.run) {
-                marks.push(mark.clone());
-            }
-        }
-        marks
     }
 
     /// Mints the event, applies it and stores the cell.
@@ -498,8 +473,8 @@ impl Partition {
         seen: Context,
         pending: &mut PendingWrite,
     ) {
-        let counts = pending.notes.are_enabled() && cell.id.kind.may_have_siblings();
-        let before = counts.then(|| reading::siblings(&cell.state.live).len());
+        let notes_siblings = pending.notes.are_enabled() && cell.id.kind.may_have_siblings();
+        let before = if notes_siblings { Some(reading::siblings(&cell.state.live).len()) } else { None };
         self.change_open(txn, open, &mut cell, content, seen, pending);
         if let Some(before) = before {
             pending.note_siblings(open, &cell, before, reading::siblings(&cell.state.live).len());
@@ -519,21 +494,25 @@ impl Partition {
     ) {
         // A tally replaces only its own predecessor.
         if self.removed.is_recording && !matches!(content, Some(Content::Tally(_))) {
-            let marks = content.as_ref().map_or(&[][..], Content::seen);
+            let marks = match &content {
+                Some(content) => content.seen(),
+                None => &[],
+            };
             self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, &seen, marks);
         }
         self.caches.watches.note_write(&cell.id, &cell.state.live, content.as_ref());
+
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
-        if let Some(entry) = &mut entry {
-            let is_register = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
-            if let Some(term) = pending.env.term
-                && is_register
-                && matches!(entry.content, Content::Value { .. })
-                && Label::term(&self.mint(), entry).is_none()
-            {
-                Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
-            }
+        if let Some(entry) = &mut entry
+            && let Some(term) = pending.env.term
+            && matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score)
+            && matches!(entry.content, Content::Value { .. })
+            && Label::term(&self.mint(), entry).is_none()
+        {
+            Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
         }
+
+        // The author applies its event with the same function as the other replicas.
         let place = Place::Cell(open.key.clone(), cell.id.clone());
         let change = Change { place, dot: self.mint(), entry, seen };
         self.apply_to_cell(txn, open, cell, &change);
@@ -541,9 +520,10 @@ impl Partition {
     }
 }
 
-fn check_kind(open: &OpenKey, wanted: Option<CellKind>) -> Result<(), Failure> {
+/// Returns whether the key's type allows a write to cells of this kind.
+fn accepts_kind(open: &OpenKey, wanted: Option<CellKind>) -> bool {
     match (wanted, open.record.kind()) {
-        (Some(wanted), Some(kind)) if wanted.makes_key() && kind != wanted => Err(Failure::WrongType),
-        _ => Ok(()),
+        (Some(wanted), Some(kind)) => !wanted.makes_key() || kind == wanted,
+        _ => true,
     }
 }

@@ -145,8 +145,8 @@ impl Keys<'_, '_> {
         let stored = self.locate(key)?;
         let mut own = (!self.pending_write.is_direct).then(|| Box::new(self.pending_write.nested()));
         let pending = own.as_deref_mut().unwrap_or(self.pending_write);
-        let target = (self.partitions.current_mut(), &mut *self.txn);
-        let Some(mut plain) = PlainWrite::open(target, (self.open_key.get_mut(), &stored), pending)? else {
+        let partition = self.partitions.current_mut();
+        let Some(mut plain) = PlainWrite::open(partition, self.txn, self.open_key.get_mut(), &stored, pending)? else {
             return Ok(None);
         };
         let result = write(&mut plain).inspect_err(|_| self.open_key.get_mut().close())?;

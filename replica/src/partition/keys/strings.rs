@@ -12,6 +12,7 @@ use crate::partition::large_value::LargeValue;
 use crate::partition::open::OpenKey;
 use crate::partition::pending::PendingWrite;
 use crate::partition::target::Target;
+use crate::partition::write::Replaces;
 use crate::record;
 use crate::store::Txn;
 
@@ -65,9 +66,9 @@ impl Partition {
             open.restore_value();
             let mut value = reading::winner(&open.record.value.live).unwrap_or_default().into_owned();
             patch.apply(&mut value);
-            return self.edit(txn, open, (&value, false), pending);
+            return self.edit(txn, open, &value, Replaces::Winner, pending);
         };
-        self.edit(txn, open, (&large.stub(), false), pending)?;
+        self.edit(txn, open, &large.stub(), Replaces::Winner, pending)?;
         let change = pending.changes.last_mut().expect("an edit is an event");
         patch.write_to(&change.dot, change.entry.as_mut().expect("an edit has a value"));
         large.dot = change.dot;
