@@ -52,7 +52,7 @@ impl Core {
     ) {
         let Operation::Read(read) = request.operation else { return };
         turn.is_over_budget = false;
-        let Err((failure, key, read)) = self.coordinate_read(turn, task, (request.key, read), found).map_err(|it| *it)
+        let Err((failure, key, read)) = self.coordinate_read(turn, task, request.key, read, found).map_err(|it| *it)
         else {
             return;
         };

@@ -1,5 +1,14 @@
-//! Read coordination: asks a quorum, and merges the answers. The other nodes receive a digest of this node's state, and
-//! answer in full only if theirs differs. For a part of a large key they send their clocks instead. `lagging.rs` answers a read that has found a difference.
+//! Read coordination: asks a quorum, and merges the answers.
+//!
+//! 1. [`Core::coordinate_read`] reads this node's copy. It answers at once if this node is a quorum, alone or with a
+//!    forwarding owner that has read the same.
+//! 2. Otherwise [`Core::query_quorum`] sends other nodes a digest of this node's state. They answer in full only if
+//!    theirs differs. For a part of a large key they send their clocks instead.
+//! 3. [`Core::on_fetched`] merges each answer and counts it.
+//! 4. [`Core::finish_read`] answers at the quorum. `lagging.rs` takes over a read that has found a difference.
+
+mod alone;
+mod answers;
 
 use std::sync::Arc;
 
@@ -8,17 +17,15 @@ use crdt::rules::number;
 use crate::context::Context;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::durability::WaitFor;
-use crate::core::{Core, Now, TurnState};
-use crate::id::{Actor, Dot, NodeId};
-use crate::message::{KeyState, Ticket};
+use crate::core::{Core, TurnState};
+use crate::id::NodeId;
 use crate::model::place::{CellId, CellKind};
-use crate::operation::{Answer, ByteString, Exposure, Failure, Found, Operation, Read, Request};
+use crate::operation::{Answer, ByteString, Failure, Found, Read};
 use crate::pack::bundle::NO_DIGEST;
 use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Partition, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt};
-use crate::record::CellState;
-use crate::store::{Store, Txn};
+use crate::store::Txn;
 
 /// Returns whether a read is a call that may use any key of its partition.
 pub(super) fn reads_any_key(key: &[u8], read: &Read) -> bool {
@@ -60,7 +67,51 @@ pub(super) struct PendingRead {
     started_ms: u64,
 }
 
+/// The use that a read can make of this node's copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnCopy {
+    /// An owner's copy that may answer.
+    Readable,
+    /// An owner's copy that is not whole, and so is left out.
+    Omitted,
+    /// A stand-in's copy, which has only the writes that it keeps for absent owners.
+    StandIn,
+}
+
+/// This node's result of a read, with the state that other nodes' answers are compared to.
+struct OwnResult {
+    found: Found,
+    /// Zero if the copy has no data for the read.
+    digest: u64,
+    state: Option<Box<KeyView>>,
+    clock: Context,
+    dot_counter: u64,
+}
+
+impl OwnResult {
+    #[inline]
+    fn new(local: &Partition, found: Found, digest: u64, state: Option<Box<KeyView>>) -> Self {
+        Self { found, digest, state, clock: local.clock().clone(), dot_counter: local.minted() }
+    }
+
+    /// Returns the result of a copy that is left out: an empty state, into which the other nodes' states merge.
+    fn empty(local: &Partition, key: &[u8], read: &Read) -> Self {
+        let state = Some(Box::new(KeyView::empty(key, read)));
+        Self { found: Found::default(), digest: 0, state, clock: Context::new(), dot_counter: local.minted() }
+    }
+}
+
 impl PendingRead {
+    /// Returns the size of the result that is kept while the read waits.
+    fn kept_bytes(&self) -> usize {
+        let cells = match &self.merged_state {
+            Some(view) => &view.state.cells,
+            None => &self.local_result.cells,
+        };
+        let cell_bytes: usize = cells.iter().map(|(id, cell)| id.name.len() + cell.payload_bytes()).sum();
+        cell_bytes + self.local_result.said.0.len()
+    }
+
     /// Takes the result from this node's copy alone.
     pub(super) fn take_local_result(&mut self) -> Found {
         let found = std::mem::take(&mut self.local_result);
@@ -72,45 +123,6 @@ impl PendingRead {
 }
 
 impl Core {
-    /// Answers a read at once if this node is the only owner and there is nothing to wait for. Otherwise returns
-    /// `None`, and the caller submits the request as an [`Event::Client`](crate::Event::Client).
-    #[must_use]
-    pub fn read_alone(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
-        if self.jobs.is_busy(request.partition) { None } else { self.read_ahead(now, request, store) }
-    }
-
-    /// As [`Core::read_alone`], but ahead of a [job](crate::Job) on the partition and the requests that wait for it. Its
-    /// client must have no other request in flight.
-    #[must_use]
-    pub fn read_ahead(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
-        let Operation::Read(read) = &request.operation else { return None };
-        let partition = request.partition;
-        let replicas = self.view.as_ref()?.replicas(partition);
-        let is_alone = replicas.serving == [self.me.node] && replicas.owners_with_lost() == 1;
-        let may_be_read = is_alone && self.can_be_read_now(partition) && self.unflushed_batch_of(partition).is_none();
-        let is_procedure_call = matches!(read, Read::Call(_));
-        if !may_be_read || is_procedure_call || request.session.is_some() || request.quorum.need(1).max_count() > 1 {
-            return None;
-        }
-        let local = self.partitions.get(partition)?;
-        if request.tells == Exposure::Events {
-            local.mark_observed();
-        }
-        let mut txn = Txn::new(store, &self.table);
-        txn.set_budget(self.settings.job_records);
-        let found = local.read(&txn, &request.key, read, now.wall_ms);
-        // A job takes effect as of its start, when the key may not have expired yet.
-        let has_expired = || local.read(&txn, &request.key, read, 0) != found;
-        if txn.is_over_budget() || (self.jobs.is_busy(partition) && has_expired()) {
-            return None;
-        }
-        let receipt = Receipt::read_by(self.me.node);
-        Some(match found {
-            Ok(found) => Answer::Found(Found { receipt, ..found }),
-            Err(failure) => Answer::Failed(failure),
-        })
-    }
-
     /// Reads locally, unless a job has `found` the result, and asks other nodes if the quorum needs them.
     ///
     /// # Errors
@@ -119,92 +131,110 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         task: Task,
-        (key, read): (Vec<u8>, Read),
+        key: Vec<u8>,
+        read: Read,
         found: Option<Found>,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
-        let Task { origin, partition, has_session, .. } = task;
-        let me = self.me.node;
-        let now_ms = turn.now.wall_ms;
-        let owns = self.role_of(me, partition) == Part::Owner;
-        let own = Holder { node: me, part: self.role_of(me, partition), medium: AckLevel::Memory };
-        let can_answer = owns && self.can_be_read(task.partition);
-        let is_of_any_key = reads_any_key(&key, &read);
-        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
-        if is_of_any_key && !can_answer {
+        let partition = task.partition;
+        let own = Holder { node: self.me.node, part: self.role_of(self.me.node, partition), medium: AckLevel::Memory };
+        let copy = if own.part != Part::Owner {
+            OwnCopy::StandIn
+        } else if self.can_be_read(partition) {
+            OwnCopy::Readable
+        } else {
+            OwnCopy::Omitted
+        };
+        // States are merged for one key only, so a call that may use any key needs a whole copy.
+        if reads_any_key(&key, &read) && copy != OwnCopy::Readable {
             return Err(Box::new((Failure::NotAnOwner, key, read)));
         }
-        let omits_own_copy = owns && !can_answer;
-        let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_quorum(task, own));
-        let immediate = alone.or_else(|| {
-            self.quorum_with_forwarder(turn, task, own, (&key, &read)).filter(|_| can_answer && !is_of_any_key)
-        });
+        let immediate = self.immediate_quorum(turn, task, own, copy, &key, &read);
         let may_be_job = match &read {
             Read::Cells(_) => false,
             Read::Call(call) => self.procedures.may_become_job(&call.0),
             _ => true,
         };
-        let budget = self.record_budget(turn, partition).filter(|_| can_answer && may_be_job);
+        // Without a budget, the read runs to its end in this turn.
+        let budget = if copy == OwnCopy::Readable && may_be_job { self.record_budget(turn, partition) } else { None };
+        let procedure = self.prepare_procedure(turn, &read);
+        let now_ms = turn.now.wall_ms;
+
         if let Some(receipt) = immediate {
-            let procedure = self.prepare_procedure(turn, &read);
-            let found = self.transact_within(turn, partition, budget, |p, txn| {
+            let outcome = self.transact_within(turn, partition, budget, |local, txn| {
                 if let Some(found) = found {
                     return Ok(found);
                 }
-                let found = p.read(txn, &key, &read, now_ms)?;
-                procedure.run(p, txn, found)
+                let found = local.read(txn, &key, &read, now_ms)?;
+                procedure.run(local, txn, found)
             });
-            let seen = self.session_clock(partition, has_session);
-            let answer = match found {
+            let seen = self.session_clock(partition, task.has_session);
+            let answer = match outcome {
                 Ok(found) => Answer::Found(Found { receipt, seen, ..found }),
                 Err(failure) => return Err(Box::new((failure, key, read))),
             };
-            self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
+            // The answer waits until the writes that it shows are as durable as this node promises.
+            self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), task.origin.answer(answer));
             return Ok(());
         }
-        let procedure = self.prepare_procedure(turn, &read);
-        let local_read = self.transact_within(turn, partition, budget, |p, txn| {
-            let state = |p: &Partition| (p.clock().clone(), p.minted());
-            if omits_own_copy {
-                let nothing = Box::new(KeyView::empty(&key, &read));
-                return Ok((0, Found::default(), Some(nothing), (Context::new(), p.minted())));
+
+        let outcome = self.transact_within(turn, partition, budget, |local, txn| {
+            if copy == OwnCopy::Omitted {
+                return Ok(OwnResult::empty(local, &key, &read));
             }
             if let Some(found) = found {
-                return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
+                let digest = local.read_digest(txn, &key, &read)?;
+                return Ok(OwnResult::new(local, found, digest, None));
             }
             // For a whole key, a later merge uses the state at that time.
-            let (mut found, digest, view) = p.read_for_quorum(txn, &key, &read, now_ms)?;
+            let (mut found, digest, state) = local.read_for_quorum(txn, &key, &read, now_ms)?;
             // The cell shows whether a stand-in holds the whole string.
             let is_summary = matches!(read, Read::Summary | Read::Call(_));
-            if !owns && is_summary && found.kind == Some(CellKind::Value) {
-                found.cells = p.read(txn, &key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
+            if copy == OwnCopy::StandIn && is_summary && found.kind == Some(CellKind::Value) {
+                found.cells = local.read(txn, &key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
             }
-            let found = procedure.run(p, txn, found)?;
-            Ok::<_, Failure>((digest, found, view, state(p)))
+            let found = procedure.run(local, txn, found)?;
+            Ok::<_, Failure>(OwnResult::new(local, found, digest, state))
         });
-        let (own_digest, found, merged_state, (start_clock, start_counter)) = match local_read {
-            Ok(local_read) => local_read,
+        match outcome {
+            Ok(result) => self.start_quorum_read(turn, task, copy, key, read, result),
             Err(failure) => return Err(Box::new((failure, key, read))),
-        };
-        let has_costly_view = can_answer && !is_of_any_key && self.should_compare_clocks(turn, task, &key, &read);
+        }
+        Ok(())
+    }
+
+    /// Makes a read pending, asks the other nodes, and counts this node's own result.
+    #[inline]
+    fn start_quorum_read(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        task: Task,
+        copy: OwnCopy,
+        key: Vec<u8>,
+        read: Read,
+        own: OwnResult,
+    ) {
+        let is_of_any_key = reads_any_key(&key, &read);
+        let has_costly_view =
+            copy == OwnCopy::Readable && !is_of_any_key && self.should_compare_clocks(turn, task, &key, &read);
         let compares_clocks = is_of_any_key || has_costly_view;
-        // Each node then answers with its clock.
-        let own_digest = if compares_clocks { NO_DIGEST } else { own_digest };
+        // Without a digest, each node answers with its clock.
+        let own_digest = if compares_clocks { NO_DIGEST } else { own.digest };
         // A stand-in counts only if it has data and no owner is reachable.
-        let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
-        let found = Found { seen: self.session_clock(partition, has_session), ..found };
-        let stand_in_clock = if !owns && own_digest != 0 { start_clock.clone() } else { Context::new() };
+        let stands_in_with_data = copy == OwnCopy::StandIn && own_digest != 0;
+        let counts = copy == OwnCopy::Readable || (stands_in_with_data && !self.sees_owner(task.partition));
+        let stand_in_clock = if stands_in_with_data { own.clock.clone() } else { Context::new() };
         let reading = PendingRead {
             key,
             read,
-            local_result: found,
-            start_clock,
-            start_dot_counter: start_counter,
-            omits_own_copy,
+            local_result: Found { seen: self.session_clock(task.partition, task.has_session), ..own.found },
+            start_clock: own.clock,
+            start_dot_counter: own.dot_counter,
+            omits_own_copy: copy == OwnCopy::Omitted,
             own_digest,
             compares_clocks,
-            fallback: has_costly_view.then_some(Task { compares_states: true, ..task }),
-            has_merged: omits_own_copy,
-            merged_state,
+            fallback: if has_costly_view { Some(Task { compares_states: true, ..task }) } else { None },
+            has_merged: copy == OwnCopy::Omitted,
+            merged_state: own.state,
             nodes_ahead: Vec::new(),
             unmerged_clock: Context::new(),
             stand_in_clock,
@@ -213,25 +243,46 @@ impl Core {
             started_ms: turn.now.mono_ms,
         };
         let ticket = self.new_ticket();
-        let kept = reading.merged_state.as_ref().map_or(&reading.local_result.cells, |view| &view.state.cells);
-        let kept_bytes: usize = kept.iter().map(|(id, cell)| id.name.len() + cell.payload_bytes()).sum();
-        let reservation = Some(self.read_budget.reserve(kept_bytes + reading.local_result.said.0.len()));
-        self.pending_requests.insert(
-            ticket,
-            PendingRequest { reservation, ..task.into_pending(turn, Awaited::Read(Box::new(reading))) },
-        );
+        let reservation = Some(self.read_budget.reserve(reading.kept_bytes()));
+        let awaited = Awaited::Read(Box::new(reading));
+        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
+
         self.query_quorum(turn, task, ticket);
+        // Last, because this node's own response may already end the pending request.
         if counts {
-            self.count_response(turn, me, ticket, AckLevel::Memory);
+            self.count_response(turn, self.me.node, ticket, AckLevel::Memory);
         } else if let Some(pending) = self.pending_requests.get_mut(&ticket) {
-            pending.declined_by.push(me);
+            pending.declined_by.push(self.me.node);
             self.try_finish(turn, ticket);
         }
-        Ok(())
     }
 
+    /// Returns the receipt of a read that has its quorum without asking any node.
+    #[inline]
+    fn immediate_quorum(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        task: Task,
+        own: Holder,
+        copy: OwnCopy,
+        key: &[u8],
+        read: &Read,
+    ) -> Option<Receipt> {
+        if copy == OwnCopy::Readable {
+            let alone = Receipt { holders: vec![own] };
+            if self.is_quorum(task, &alone) {
+                return Some(alone);
+            }
+        }
+        let with_forwarder = self.quorum_with_forwarder(turn, task, own, key, read);
+        // A digest covers one key, so it cannot confirm a call that may use any.
+        if copy == OwnCopy::Readable && !reads_any_key(key, read) { with_forwarder } else { None }
+    }
+
+    /// Returns whether the key's state is costly to send, and the clocks of owners can confirm the read instead.
     fn should_compare_clocks(&self, turn: &TurnState<'_>, task: Task, key: &[u8], read: &Read) -> bool {
-        let (Some(view), Some(local)) = (&self.view, self.partitions.get(task.partition)) else { return false };
+        let Some(view) = &self.view else { return false };
+        let Some(local) = self.partitions.get(task.partition) else { return false };
         // A stand-in counts only with its state.
         let owners = view.replicas_on(task.route()).serving.iter().filter(|owner| view.alive.contains(owner)).count();
         !task.compares_states
@@ -245,108 +296,33 @@ impl Core {
         turn: &mut TurnState<'_>,
         task: Task,
         own: Holder,
-        (key, read): (&[u8], &Read),
+        key: &[u8],
+        read: &Read,
     ) -> Option<Receipt> {
-        let Some((other, ForwarderRole::HasRead(digest))) = task.forwarder.filter(|_| !task.required_quorum.write_back)
-        else {
+        let Some((other, ForwarderRole::HasRead(digest))) = task.forwarder else { return None };
+        if task.required_quorum.write_back {
             return None;
-        };
+        }
         let part = self.role_of(other, task.partition);
         let receipt = Receipt { holders: vec![own, Holder { node: other, part, medium: AckLevel::Memory }] };
         if part != Part::Owner || !self.is_quorum(task, &receipt) {
             return None;
         }
         let own_digest = self.transact_or_warn(turn, task.partition, |p, txn| p.read_digest(txn, key, read));
-        (own_digest == Some(digest)).then_some(receipt)
+        if own_digest == Some(digest) { Some(receipt) } else { None }
     }
 
     /// Returns whether these nodes form a quorum.
     fn is_quorum(&self, task: Task, receipt: &Receipt) -> bool {
-        let QuorumCounts { nodes, owners, is_strict: strict, .. } = task.required_quorum;
+        let QuorumCounts { nodes, owners, is_strict, .. } = task.required_quorum;
         let held = receipt.holders.len();
-        usize::from(nodes) <= held
-            && usize::from(owners) <= held
-            && self.view.as_ref().is_some_and(|view| {
-                let need = QuorumCounts { nodes, owners, is_strict: strict, ..QuorumCounts::ANY_NODE };
-                view.replicas_on(task.route()).verdict(need, receipt, &self.candidates(task.route()))
-                    == QuorumState::Reached
-            })
-    }
-
-    pub(in crate::core) fn on_fetched(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        (from, claimed_role): (NodeId, Part),
-        ticket: Ticket,
-        state: Option<(KeyState, Context)>,
-    ) {
-        if self.on_checked(turn, (from, claimed_role), ticket, state.as_ref().map(|(_, clock)| clock)) {
-            return;
+        if held < usize::from(nodes) || held < usize::from(owners) {
+            return false;
         }
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
-        let Awaited::Read(reading) = &mut pending.awaited else { return };
-        if pending.receipt.contains(from) || pending.declined_by.contains(&from) {
-            return;
-        }
-        let partition = pending.partition;
-        let Some(local) = self.partitions.get(partition) else { return };
-        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
-        let mut their_digest = reading.own_digest;
-        if let Some((state, clock)) = state {
-            // An owner has come into reach since the read began. Its answer would make the result count as whole,
-            // though the stand-ins may have writes without those before them.
-            if claimed_role == Part::Owner && !clock.has_all_of(&reading.stand_in_clock) {
-                return self.on_declined(turn, from, ticket);
-            }
-            let has_owner = sees_owner || pending.receipt.nodes(Part::Owner).next().is_some();
-            // Ignore this node's own later writes: a read must not see the commands that follow it.
-            let since = dots_minted_between(self.me, reading.start_dot_counter, local.minted());
-            let since = if reading.omits_own_copy { Context::new() } else { since };
-            let own_clock = &reading.start_clock;
-            let foreign = |theirs: &Context| !since.covers(&own_clock.lacking(theirs));
-            let of_cells = |(_, cell): &(CellId, CellState)| {
-                foreign(&cell.residual) || cell.live.dots().any(|dot| !own_clock.contains(dot) && !since.contains(dot))
-            };
-            let is_ahead = foreign(&clock) || foreign(&state.residual) || state.cells.iter().any(of_cells);
-            let differs = is_ahead || !clock.has_all_of(own_clock);
-            let theirs = KeyView { state, clock };
-            if differs || reading.compares_clocks {
-                their_digest = theirs.digest();
-            }
-            if is_ahead {
-                reading.nodes_ahead.push((from, theirs.clock.clone()));
-            }
-            let lacks_own_state = reading.merged_state.is_none() && local.is_in_step();
-            if !differs || (claimed_role == Part::StandIn && has_owner) {
-                // A copy that is not an owner's may have a write without those before it. It is pulled from instead.
-            } else if reading.compares_clocks || lacks_own_state {
-                reading.unmerged_clock.union(&theirs.clock);
-            } else {
-                if reading.merged_state.is_none() {
-                    let txn = Txn::new(turn.store, &self.table);
-                    // Too large to be compared, or damaged.
-                    let Ok(Some(own)) = local.view(&txn, &reading.key, &reading.read) else {
-                        return self.on_declined(turn, from, ticket);
-                    };
-                    reading.merged_state = Some(Box::new(own));
-                }
-                reading.merged_state.iter_mut().for_each(|view| view.join(&theirs.state, &theirs.clock));
-                reading.has_merged = true;
-                if claimed_role == Part::StandIn {
-                    reading.stand_in_clock.union(&theirs.clock);
-                }
-            }
-        }
-        // A node that is an owner only in this node's view does not count.
-        let stands_in = self.role_of(from, partition) == Part::StandIn;
-        // Nor does a bootstrapping node count while an owner is reachable.
-        let is_filling =
-            sees_owner && self.view.as_ref().is_some_and(|it| it.replicas(partition).filling.contains(&from));
-        if (their_digest == 0 && stands_in) || (claimed_role == Part::StandIn && !stands_in) || is_filling {
-            self.on_declined(turn, from, ticket);
-        } else {
-            self.count_response(turn, from, ticket, AckLevel::Memory);
-        }
+        let Some(view) = &self.view else { return false };
+        let need = QuorumCounts { nodes, owners, is_strict, ..QuorumCounts::ANY_NODE };
+        let candidates = self.candidates(task.route());
+        view.replicas_on(task.route()).verdict(need, receipt, &candidates) == QuorumState::Reached
     }
 
     /// Ends a read that has its quorum.
@@ -358,6 +334,7 @@ impl Core {
         if reading.has_merged || !reading.nodes_ahead.is_empty() || !reading.unmerged_clock.is_empty() {
             return self.finish_differing_read(turn, pending);
         }
+        // No node has added anything, so the result from the start of the read stands.
         let found = reading.take_local_result();
         let is_partial = may_be_partial(&reading.read, &found, &pending.receipt);
         let PendingRequest { origin, partition, required_quorum: need, receipt, .. } = pending;
@@ -383,8 +360,8 @@ pub(super) fn may_be_partial(read: &Read, found: &Found, receipt: &Receipt) -> b
     }
     let cells = found.by_id();
     let is_whole = |id: &CellId| {
-        let cell = cells.get(id).map(|cell| &cell.live).filter(|live| crdt::reading::is_present(live));
-        cell.is_some_and(|live| !live.iter().any(|(dot, entry)| number::is_increment(dot, entry)))
+        let Some(cell) = cells.get(id) else { return false };
+        crdt::reading::is_present(&cell.live) && !cell.live.iter().any(|(dot, entry)| number::is_increment(dot, entry))
     };
     match read {
         Read::Cells(ids) if ids.iter().any(|id| found.kind == Some(id.kind)) => {
@@ -392,13 +369,6 @@ pub(super) fn may_be_partial(read: &Read, found: &Found, receipt: &Receipt) -> b
         }
         _ => !is_whole(&CellId::value()),
     }
-}
-
-/// Returns the dots that an actor minted between two counter values.
-fn dots_minted_between(me: Actor, then: u64, now: u64) -> Context {
-    let mut since = Context::new();
-    since.insert_stretch(&Dot { actor: me, counter: then + 1 }, &Dot { actor: me, counter: now });
-    since
 }
 
 /// A read-only procedure call and its time.

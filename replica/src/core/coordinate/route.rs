@@ -1,14 +1,19 @@
 //! Routing: executes a request on this node, or forwards it to another.
+//!
+//! The coordinator of a partition is its first reachable owner. A request arrives from a client at [`Core::on_client`],
+//! or from another node at [`Core::on_forward`]. This module chooses its next node, and [`forward`] sends it there.
 
-use crate::core::coordinate::read::reads_any_key;
-use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
-use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, TICK_MS, TurnState};
+mod forward;
+
+use crate::core::coordinate::ForwarderRole;
+use crate::core::coordinate::route::forward::Hop;
+use crate::core::{Core, Event, Origin, RequestId, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::layout::detours::Detour;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
-use crate::quorum::{Locality, Part, QuorumCounts, Route};
+use crate::quorum::{Locality, Part, Route};
 
 /// Returns how much longer the forwarding node waits than the coordinator.
 pub(super) fn slack_ms(timeout_ms: u64) -> u64 {
@@ -16,15 +21,21 @@ pub(super) fn slack_ms(timeout_ms: u64) -> u64 {
 }
 
 /// Reduces a forwarded request's timeout to its remaining time, for a retry.
-pub(super) fn with_time_left(turn: &TurnState<'_>, request: Request, deadline_ms: u64) -> Request {
-    let timeout_ms = request.timeout_ms.map(|timeout_ms| {
+pub(super) fn with_time_left(turn: &TurnState<'_>, mut request: Request, deadline_ms: u64) -> Request {
+    if let Some(timeout_ms) = request.timeout_ms {
         let left_ms = deadline_ms.saturating_sub(turn.now.mono_ms + slack_ms(timeout_ms.into()));
-        u32::try_from(left_ms).unwrap_or(u32::MAX)
-    });
-    Request { timeout_ms, ..request }
+        request.timeout_ms = Some(u32::try_from(left_ms).unwrap_or(u32::MAX));
+    }
+    request
+}
+
+/// Returns whether a request reads or writes keys, and so needs a quorum.
+fn is_keyed(request: &Request) -> bool {
+    matches!(request.operation, Operation::Write(_) | Operation::Read(_))
 }
 
 impl Core {
+    /// Handles a request of one of this node's clients.
     pub(in crate::core) fn on_client(&mut self, turn: &mut TurnState<'_>, id: RequestId, mut request: Request) {
         self.normalize_locality(&mut request);
         if self.jobs.is_busy(request.partition) {
@@ -35,53 +46,61 @@ impl Core {
             return turn.out.push(origin.fail(Failure::NotAnOwner));
         };
         let Some(request) = self.queue_or_admit(turn, origin, request) else { return };
-        let route @ Route { partition, locality } = request.route();
+        let route = request.route();
+        let partition = route.partition;
         if matches!(request.operation, Operation::Entropy) {
             return turn.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
         }
-        let serves = view.replicas(partition).serving.contains(&self.me.node);
+        if !is_keyed(&request) {
+            return self.route_unkeyed(turn, &view, origin, request);
+        }
+
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
-        let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        if is_keyed && let Some(Detour::Through(peer, _)) = view.detour(route) {
-            self.forward_as(turn, origin, *peer, request, true);
+        if let Some(Detour::Through(peer, _)) = view.detour(route) {
+            self.forward_as(turn, origin, *peer, request, Hop::Detour);
             return;
         }
-        let coordinator = if is_keyed { view.first_hop(route) } else { view.coordinator_for(partition, locality) };
-        let substitute =
-            coordinator.filter(|to| *to == self.me.node).and_then(|_| self.substitute_coordinator(&request));
-        match substitute.or(coordinator) {
-            Some(to) if self.should_bypass(to, &request) => self.read_in_place_of(turn, to, origin, request),
-            Some(to) if to == self.me.node && (is_keyed || self.can_be_read(route.partition)) => {
-                self.coordinate(turn, origin, request, None);
+        let Some(mut to) = view.first_hop(route) else {
+            return turn.out.push(origin.fail(no_coordinator(&view, partition)));
+        };
+        if to == self.me.node
+            && let Some(substitute) = self.substitute_coordinator(&request)
+        {
+            to = substitute;
+        }
+        if self.should_bypass(to, &request) {
+            self.read_in_place_of(turn, to, origin, request);
+        } else if to == self.me.node {
+            self.coordinate(turn, origin, request, None);
+        } else {
+            let may_be_hedged = matches!(request.operation, Operation::Read(_)) && self.can_replace(to, route);
+            let ticket = self.forward(turn, origin, to, request);
+            if may_be_hedged {
+                self.hedges.start(ticket, turn.now.mono_ms);
             }
-            // The coordinator knows every acknowledged write; this owner may receive one a moment later.
-            Some(_) if !is_keyed && request.quorum.nodes == Some(1) && serves && self.can_be_read(route.partition) => {
-                self.coordinate(turn, origin, request, None);
-            }
-            // A node with a partial copy must not answer a request about the whole partition.
-            Some(to) if to == self.me.node => {
-                let others = view.replicas(partition).serving.iter().filter(|node| **node != to);
-                match others.copied().find(|node| view.alive.contains(node)) {
-                    Some(other) => {
-                        self.forward(turn, origin, other, request);
-                    }
-                    None => turn.out.push(origin.fail(Failure::NotAnOwner)),
-                }
-            }
-            Some(to) => {
-                let may_be_hedged = matches!(request.operation, Operation::Read(_)) && self.can_replace(to, route);
-                let ticket = self.forward(turn, origin, to, request);
-                if may_be_hedged {
-                    self.hedges.start(ticket, turn.now.mono_ms);
-                }
-            }
-            None => {
-                let replicas = view.replicas(partition);
-                let needed = replicas.majority();
-                let silent = replicas.serving.clone();
-                let answered = Vec::new();
-                turn.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
-            }
+        }
+    }
+
+    /// Routes a client's request that is neither a read nor a write, such as a scan.
+    fn route_unkeyed(&mut self, turn: &mut TurnState<'_>, view: &View, origin: Origin, request: Request) {
+        let Route { partition, locality } = request.route();
+        let me = self.me.node;
+        let Some(coordinator) = view.coordinator_for(partition, locality) else {
+            return turn.out.push(origin.fail(no_coordinator(view, partition)));
+        };
+        let owners = &view.replicas(partition).serving;
+        // The coordinator knows every acknowledged write. Another owner may receive one a moment later, so it answers
+        // only if the client has asked for a quorum of one.
+        let may_answer = coordinator == me || (request.quorum.nodes == Some(1) && owners.contains(&me));
+        // A node with a partial copy must not answer a request about the whole partition.
+        if may_answer && self.can_be_read(partition) {
+            self.coordinate(turn, origin, request, None);
+        } else if coordinator != me {
+            self.forward(turn, origin, coordinator, request);
+        } else if let Some(&other) = owners.iter().find(|node| **node != me && view.alive.contains(node)) {
+            self.forward(turn, origin, other, request);
+        } else {
+            turn.out.push(origin.fail(Failure::NotAnOwner));
         }
     }
 
@@ -93,11 +112,13 @@ impl Core {
         ticket: Ticket,
         request: Request,
     ) {
-        match self.view.as_ref().and_then(|view| view.first_hop(request.route())) {
-            Some(to) if to != self.me.node => {
-                _ = self.forward(turn, Origin::Node(from, ticket, request.partition), to, request)
-            }
-            _ => self.on_forward(turn, from, ticket, request, None),
+        if let Some(view) = &self.view
+            && let Some(to) = view.first_hop(request.route())
+            && to != self.me.node
+        {
+            self.forward(turn, Origin::Node(from, ticket, request.partition), to, request);
+        } else {
+            self.on_forward(turn, from, ticket, request, None);
         }
     }
 
@@ -110,46 +131,60 @@ impl Core {
         from: NodeId,
         ticket: Ticket,
         mut request: Request,
-        share: Option<ForwarderRole>,
+        role: Option<ForwarderRole>,
     ) {
         self.normalize_locality(&mut request);
-        if self.jobs.is_busy(request.partition) {
-            return self.jobs.queue_event(
-                request.partition,
-                Event::Peer(from, Message::Forward(ticket, request)),
-                turn.now,
-            );
+        let partition = request.partition;
+        if self.jobs.is_busy(partition) {
+            return self.jobs.queue_event(partition, Event::Peer(from, Message::Forward(ticket, request)), turn.now);
         }
-        let origin = Origin::Node(from, ticket, request.partition);
-        let route @ Route { partition, .. } = request.route();
-        let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        let origin = Origin::Node(from, ticket, partition);
+        let route = request.route();
         // Relayed requests are kept in order like those of local clients.
         let is_relay = self.role_of(self.me.node, partition) == Part::StandIn;
-        let request = if is_relay || self.is_taking_over(route) {
-            self.queue_or_admit(turn, origin, request)
-        } else {
-            Some(request)
-        };
-        let Some(request) = request else { return };
-        let coordinates = self.view.as_ref().is_some_and(|view| {
-            view.replicas(partition).serving.contains(&self.me.node)
-                || (is_keyed
-                    && view.coordinator(partition).is_none()
-                    && view.stand_ins(partition).contains(&self.me.node))
-        });
-        let next_hop = || self.view.as_ref()?.first_hop(route).filter(|to| ![from, self.me.node].contains(to));
-        let relays = is_keyed && !coordinates && self.timeout_ms(&request) > 0;
-        let skipped = self.skipped_owner(route, from).filter(|_| is_keyed && self.timeout_ms(&request) > 0);
-        if let Some(to) = skipped.or_else(|| self.substitute_coordinator(&request)).or_else(|| relays.then(next_hop)?) {
-            // The shrinking timeout ends a loop between two nodes that rank the owners differently.
-            let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
-            self.forward(turn, origin, to, Request { timeout_ms, ..request });
+        if is_relay || self.is_taking_over(route) {
+            let Some(admitted) = self.queue_or_admit(turn, origin, request) else { return };
+            request = admitted;
+        }
+
+        let coordinates = self.may_coordinate(&request);
+        if is_keyed(&request) && self.timeout_ms(&request) > 0 {
+            let mut next = self.skipped_owner(route, from);
+            if next.is_none() {
+                next = self.substitute_coordinator(&request);
+            }
+            if next.is_none() && !coordinates {
+                next = self.relay_target(route, from);
+            }
+            if let Some(to) = next {
+                // The shrinking timeout ends a loop between two nodes that rank the owners differently.
+                request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
+                self.forward(turn, origin, to, request);
+                return;
+            }
+        }
         // A node with a partial copy must not answer a request about the whole partition.
-        } else if coordinates && (is_keyed || self.can_be_read(route.partition)) {
-            self.coordinate(turn, origin, request, share.map(|share| (from, share)));
+        if coordinates && (is_keyed(&request) || self.can_be_read(partition)) {
+            self.coordinate(turn, origin, request, role.map(|role| (from, role)));
         } else {
             turn.out.push(origin.fail(Failure::NotAnOwner));
         }
+    }
+
+    /// Returns whether this node is an owner, or a stand-in for a read or write that can reach no owner.
+    fn may_coordinate(&self, request: &Request) -> bool {
+        let Some(view) = &self.view else { return false };
+        let partition = request.partition;
+        if view.replicas(partition).serving.contains(&self.me.node) {
+            return true;
+        }
+        is_keyed(request) && view.coordinator(partition).is_none() && view.stand_ins(partition).contains(&self.me.node)
+    }
+
+    /// Returns the node that this one would ask itself, unless that is the sender or this node.
+    fn relay_target(&self, route: Route, from: NodeId) -> Option<NodeId> {
+        let to = self.view.as_ref()?.first_hop(route)?;
+        if to == from || to == self.me.node { None } else { Some(to) }
     }
 
     /// Returns a reachable owner that ranks between the sender and this node, where the sender is the coordinator. One that has just
@@ -157,8 +192,13 @@ impl Core {
     pub(super) fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let mut reachable = view.replicas_on(route).serving.iter().copied().filter(|node| view.alive.contains(node));
-        reachable.next().filter(|first| *first == from)?;
-        reachable.next().filter(|_| reachable.any(|node| node == self.me.node))
+        let first = reachable.next()?;
+        if first != from {
+            return None;
+        }
+        let second = reachable.next()?;
+        let ranks_later = reachable.any(|node| node == self.me.node);
+        if ranks_later { Some(second) } else { None }
     }
 
     /// In a cluster of one zone, the two localities are the same.
@@ -172,157 +212,62 @@ impl Core {
     /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn substitute_coordinator(&self, request: &Request) -> Option<NodeId> {
-        let local = self.partitions.get(request.partition);
-        let route = request.route();
-        // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
-        let is_cut_off =
-            |view: &View| route.locality != Locality::Cluster && !view.has_majority(route.partition, Locality::Cluster);
-        let was_away = self.is_leaving
-            || local.is_some_and(|local| {
-                local.catch_up.may_be_stale
-                    && (local.catch_up.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
-            });
-        let is_current = match request.operation {
-            Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
-            Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route.partition),
-            _ => true,
-        };
-        match request.operation {
-            _ if self.timeout_ms(request) == 0 => None,
-            Operation::Write(_) | Operation::Read(_)
-                if self.partitions_without_hint_room.contains(&request.partition) =>
-            {
-                self.next_stand_in(request.partition)
-            }
-            _ if is_current => None,
-            _ if self.can_be_read(route.partition) => self.next_owner(route, self.me.node),
-            _ => self.next_owner_anywhere(route, self.me.node),
+        if !is_keyed(request) || self.timeout_ms(request) == 0 {
+            return None;
         }
+        let route = request.route();
+        if self.partitions_without_hint_room.contains(&route.partition) {
+            return self.next_stand_in(route.partition);
+        }
+        if !self.is_leaving && !self.was_away_from(route) {
+            // A read can leave this copy out and merge those of the other owners.
+            let is_cluster_read =
+                matches!(request.operation, Operation::Read(_)) && route.locality == Locality::Cluster;
+            if is_cluster_read || self.can_be_read(route.partition) {
+                return None;
+            }
+        }
+        if self.can_be_read(route.partition) {
+            self.next_owner(route, self.me.node)
+        } else {
+            self.next_owner_anywhere(route, self.me.node)
+        }
+    }
+
+    /// Returns whether this node's copy may be stale for requests on this route, after an absence.
+    fn was_away_from(&self, route: Route) -> bool {
+        let Some(local) = self.partitions.get(route.partition) else { return false };
+        if !local.catch_up.may_be_stale {
+            return false;
+        }
+        // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
+        if local.catch_up.resumed_at_ms.is_some() || route.locality == Locality::Cluster {
+            return true;
+        }
+        self.view.as_ref().is_none_or(|view| view.has_majority(route.partition, Locality::Cluster))
     }
 
     /// Returns the first reachable owner past `after` in the preference list, other than this node. It may be the
     /// sender of the request: that way a single node writes, whichever node is asked.
     fn next_owner(&self, route: Route, after: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
-        let is_eligible = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
-        view.replicas_on(route).serving.iter().skip_while(|node| **node != after).skip(1).find(is_eligible).copied()
+        let owners = view.replicas_on(route).serving.iter().copied();
+        let mut later_owners = owners.skip_while(|node| *node != after).skip(1);
+        later_owners.find(|node| *node != self.me.node && view.alive.contains(node))
     }
 
     /// As [`Core::next_owner`]. After the last owner of a zone comes the first reachable one of another.
     fn next_owner_anywhere(&self, route: Route, after: NodeId) -> Option<NodeId> {
-        let view = self.view.as_ref()?;
-        let is_elsewhere = |node: &&NodeId| view.alive.contains(node) && !view.replicas_on(route).contains(**node);
-        let mut owners =
-            view.replicas(route.partition).serving.iter().filter(|_| view.replicas_on(route).contains(after));
-        self.next_owner(route, after).or_else(|| owners.find(is_elsewhere).copied())
-    }
-
-    pub(super) fn forward(&mut self, turn: &mut TurnState<'_>, origin: Origin, to: NodeId, request: Request) -> Ticket {
-        self.forward_as(turn, origin, to, request, false)
-    }
-
-    /// On a detour this node takes no part in the quorum, as it has no link to the coordinator.
-    fn forward_as(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        origin: Origin,
-        to: NodeId,
-        mut request: Request,
-        is_detour: bool,
-    ) -> Ticket {
-        // The coordinator times out first and names the silent nodes, unless this node counts the acknowledgements.
-        let timeout_ms = self.timeout_ms(&request);
-        request.timeout_ms = u32::try_from(timeout_ms).ok();
-        let is_read = !matches!(request.operation, Operation::Write(_));
-        let awaited = self.await_forwarded(origin, to, &request);
-        let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
-        let partition = request.partition;
-        let counted = if is_read || is_detour { None } else { self.forwarder_quorum(&request) };
-        let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
-        let placement_digest = self.view.as_ref().map_or(0, |view| view.placement);
-        let has_session = false;
-        let exposure = request.tells;
-        let forwarder = None;
-        let task = Task {
-            origin,
-            partition,
-            required_quorum: need,
-            timeout_ms,
-            has_session,
-            compares_states: false,
-            is_in_term: false,
-            exposure,
-            forwarder,
-            placement_digest,
-        };
-        let ticket = self.new_ticket();
-        if !is_read {
-            self.last_write_forwarded[usize::from(partition.number())] = ticket;
+        if let Some(next) = self.next_owner(route, after) {
+            return Some(next);
         }
-        let own = if is_detour { None } else { self.own_digest(turn, &request) };
-        // The reply will be about as large.
-        let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
-        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
-        let message = match own {
-            Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
-            None if is_detour => Message::Detour(ticket, request),
-            None if counted.is_some() => Message::ForwardWrite(ticket, request),
-            None => Message::Forward(ticket, request),
-        };
-        self.bundles.send_before(partition, turn.out);
-        turn.out.push(Action::Send(to, message));
-        ticket
-    }
-
-    /// Returns the state of a request that is forwarded, with a copy of it if it may be retried.
-    pub(super) fn await_forwarded(&self, origin: Origin, to: NodeId, request: &Request) -> Awaited {
-        let copy = || Some(Box::new(request.clone()));
-        let read = if matches!(request.operation, Operation::Write(_)) { None } else { copy() };
-        let (write, retry_on_exit) = match self.retry_policy(origin, request) {
-            RetryPolicy::Never => (None, None),
-            RetryPolicy::IfEnded => (None, copy()),
-            RetryPolicy::IfGone => (copy(), None),
-        };
-        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None, local_result: None }
-    }
-
-    /// Returns the digest and size of the local result of a read, if this node counts towards the quorum.
-    fn own_digest(&mut self, turn: &mut TurnState<'_>, request: &Request) -> Option<(u64, usize)> {
-        let Operation::Read(read) = &request.operation else { return None };
-        let partition = request.partition;
-        let owns = self.role_of(self.me.node, partition) == Part::Owner;
-        let counts = owns && self.can_be_read_now(partition) && self.unflushed_batch_of(partition).is_none();
-        if !counts || reads_any_key(&request.key, read) {
+        let view = self.view.as_ref()?;
+        let on_route = view.replicas_on(route);
+        if !on_route.contains(after) {
             return None;
         }
-        self.transact_or_warn(turn, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
-    }
-
-    pub(in crate::core) fn on_forwarded(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        by: NodeId,
-        ticket: Ticket,
-        answer: Answer,
-    ) {
-        self.promote(turn, ticket);
-        let Some(pending) = self.pending_requests.remove(&ticket) else { return };
-        if matches!(answer, Answer::Written(_)) {
-            self.record_executed(pending.partition, ticket);
-        }
-        let next = match &pending.awaited {
-            Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
-                self.next_owner_anywhere(pending.route(), *to)
-            }
-            _ => None,
-        };
-        match (next, pending.awaited) {
-            (Some(next), Awaited::Forwarded { read: Some(request), .. }) => {
-                let request = with_time_left(turn, *request, pending.deadline_ms);
-                self.forward(turn, pending.origin, next, request);
-            }
-            _ => turn.out.push(pending.origin.relay(by, answer.restore_from_wire(by))),
-        }
+        let owners = &view.replicas(route.partition).serving;
+        owners.iter().copied().find(|node| view.alive.contains(node) && !on_route.contains(*node))
     }
 
     /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record or this
@@ -335,15 +280,10 @@ impl Core {
         failure: Failure,
     ) {
         let partition = request.partition;
-        // A local client's request may also go to an owner earlier in the preference list.
-        let earlier_owner = || {
-            let view = self.view.as_ref().filter(|_| matches!(origin, Origin::Client(_)))?;
-            view.coordinator(partition).filter(|node| *node != self.me.node)
-        };
         let next = match failure {
             Failure::NotAnOwner | Failure::NoQuorum { .. } if self.can_be_read(partition) => None,
             Failure::Store(_) | Failure::NotAnOwner | Failure::NoQuorum { .. } => {
-                self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner)
+                self.fallback_owner(origin, request.route())
             }
             Failure::StandInFull { .. } => {
                 self.partitions_without_hint_room.insert(partition);
@@ -359,8 +299,32 @@ impl Core {
         self.forward(turn, origin, next, request);
     }
 
+    /// Returns the owner that takes a request which this node's copy cannot serve.
+    fn fallback_owner(&self, origin: Origin, route: Route) -> Option<NodeId> {
+        if let Some(next) = self.next_owner_anywhere(route, self.me.node) {
+            return Some(next);
+        }
+        // Only a local client's request may also go to an owner earlier in the preference list.
+        if !matches!(origin, Origin::Client(_)) {
+            return None;
+        }
+        let first = self.view.as_ref()?.coordinator(route.partition)?;
+        if first == self.me.node { None } else { Some(first) }
+    }
+
     /// Returns the stand-in after this node.
     fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
         self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
+    }
+}
+
+/// Returns the failure of a request that no reachable node can coordinate.
+fn no_coordinator(view: &View, partition: PartitionId) -> Failure {
+    let replicas = view.replicas(partition);
+    Failure::NoQuorum {
+        needed: replicas.majority(),
+        answered: Vec::new(),
+        silent: replicas.serving.clone(),
+        may_take_effect: false,
     }
 }

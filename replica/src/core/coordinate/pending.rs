@@ -1,0 +1,244 @@
+//! Counts the responses to a pending request, and ends it once its quorum is reached, impossible or timed out.
+//!
+//! A request is removed from the pending ones when it ends, so a late response finds nothing to count towards.
+
+use std::collections::BTreeMap;
+
+use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
+use crate::core::{Core, TurnState};
+use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
+use crate::message::Ticket;
+use crate::operation::{Answer, Failure};
+use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumState, Route};
+
+impl Core {
+    /// Counts a node's acknowledgement or answer.
+    pub(super) fn count_response(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        node: NodeId,
+        ticket: Ticket,
+        ack_level: AckLevel,
+    ) {
+        let Some(pending) = self.pending_requests.get(&ticket) else { return };
+        let route = pending.route();
+        // A bootstrapping node receives every write and counts as a future owner. It counts towards the quorum only
+        // while it stands in for an owner.
+        if let Some(view) = &self.view
+            && view.replicas(route.partition).filling.contains(&node)
+            && !view.stand_ins_on(route).contains(&node)
+        {
+            if let Some(pending) = self.pending_requests.get_mut(&ticket)
+                && pending.bootstrap_acks.iter().all(|(known, _)| *known != node)
+            {
+                pending.bootstrap_acks.push((node, ack_level));
+            }
+        } else {
+            let part = self.role_of(node, route.partition);
+            if let Some(pending) = self.pending_requests.get_mut(&ticket) {
+                pending.receipt.record(Holder { node, part, medium: ack_level });
+            }
+        }
+        self.try_finish(turn, ticket);
+    }
+
+    /// Records that a node cannot take part.
+    pub(in crate::core) fn on_declined(&mut self, turn: &mut TurnState<'_>, from: NodeId, ticket: Ticket) {
+        self.promote(turn, ticket);
+        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        if !pending.declined_by.contains(&from) {
+            pending.declined_by.push(from);
+        }
+        // A read may have asked no more nodes than its quorum needs.
+        self.query_remaining(turn, ticket);
+        self.try_finish(turn, ticket);
+    }
+
+    /// Answers a request once its quorum is reached or has become impossible.
+    pub(super) fn try_finish(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
+        self.promote_bootstrap_acks(ticket);
+        let Some(pending) = self.pending_requests.get(&ticket) else { return };
+        match self.verdict(pending) {
+            // No better acknowledgement can come, so those of nodes that do not show the write yet count now.
+            QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(turn, ticket),
+            QuorumState::Waiting => {}
+            QuorumState::Impossible => {
+                if let Some(pending) = self.pending_requests.remove(&ticket)
+                    && let Some(retry) = self.retry_or_fail(turn, ticket, pending)
+                {
+                    self.dispatch(turn, retry);
+                }
+            }
+            QuorumState::Reached => {
+                let Some(pending) = self.pending_requests.remove(&ticket) else { return };
+                match pending.awaited {
+                    Awaited::Write(_) => self.answer_write(turn, pending),
+                    _ => self.finish_read(turn, pending),
+                }
+            }
+        }
+    }
+
+    /// Returns whether a request's quorum is reached, still possible or impossible.
+    fn verdict(&self, pending: &PendingRequest) -> QuorumState {
+        let Some(view) = &self.view else { return QuorumState::Impossible };
+        match &pending.awaited {
+            Awaited::Forwarded { to, grace_until_ms: None, .. } if !view.alive.contains(to) => QuorumState::Impossible,
+            Awaited::Forwarded { .. } | Awaited::Explain { .. } => QuorumState::Waiting,
+            Awaited::Write(_) | Awaited::Read(_) => match Self::healthy_verdict(view, pending) {
+                Some(verdict) => verdict,
+                None => self.general_verdict(view, pending),
+            },
+        }
+    }
+
+    /// Returns the verdict of a sloppy quorum in memory among healthy owners, which only needs them counted.
+    fn healthy_verdict(view: &View, pending: &PendingRequest) -> Option<QuorumState> {
+        let PendingRequest { required_quorum: need, receipt, declined_by, .. } = pending;
+        let replicas = view.replicas_on(pending.route());
+        if need.on_disk > 0 || need.is_strict || !declined_by.is_empty() || !replicas.is_healthy(&view.alive) {
+            return None;
+        }
+        let needed = usize::from(need.max_count());
+        let is_of_owners = receipt.holders.iter().all(|holder| replicas.serving.contains(&holder.node));
+        if !is_of_owners || needed > replicas.serving.len() {
+            return None;
+        }
+        if receipt.holders.len() >= needed { Some(QuorumState::Reached) } else { Some(QuorumState::Waiting) }
+    }
+
+    /// Returns the verdict of any read or write, from the nodes that have responded and those that still can.
+    fn general_verdict(&self, view: &View, pending: &PendingRequest) -> QuorumState {
+        let mut possible = self.candidates(pending.route());
+        possible.retain(|node| !pending.declined_by.contains(node));
+        // A response still counts after its node has become unreachable.
+        let responded: Nodes = pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect();
+        possible.extend(responded);
+
+        let replicas = view.replicas_on(pending.route());
+        let need = pending.required_quorum;
+        if !matches!(pending.awaited, Awaited::Write(_)) {
+            return replicas.verdict(need, &pending.receipt, &possible);
+        }
+        let previous_owners = self.previous_owners_on(pending.route());
+        let bootstrapping: Vec<NodeId> = pending.bootstrap_acks.iter().map(|(node, _)| *node).collect();
+        replicas.verdict_of_write(need, &pending.receipt, &bootstrapping, &possible, (&view.alive, &*previous_owners))
+    }
+
+    /// Counts nodes that acknowledged a write while bootstrapping, and have since become owners or stand-ins.
+    fn promote_bootstrap_acks(&mut self, ticket: Ticket) {
+        let (Some(pending), Some(view)) = (self.pending_requests.get_mut(&ticket), &self.view) else { return };
+        if pending.bootstrap_acks.is_empty() {
+            return;
+        }
+        let serving = &view.replicas(pending.partition).serving;
+        let stand_ins = view.stand_ins_on(pending.route());
+        for (node, ack_level) in std::mem::take(&mut pending.bootstrap_acks) {
+            if serving.contains(&node) {
+                pending.receipt.record(Holder { node, part: Part::Owner, medium: ack_level });
+            } else if stand_ins.contains(&node) {
+                pending.receipt.record(Holder { node, part: Part::StandIn, medium: ack_level });
+            } else {
+                pending.bootstrap_acks.push((node, ack_level));
+            }
+        }
+    }
+
+    /// Re-evaluates pending requests under a new view, so that none waits for its timeout needlessly.
+    pub(in crate::core) fn reevaluate_pending(&mut self, turn: &mut TurnState<'_>) {
+        self.rebind_strict_writes(turn);
+        self.await_final_answers(turn);
+        let tickets: Vec<Ticket> = self.pending_requests.keys().copied().collect();
+        for ticket in tickets {
+            self.query_remaining(turn, ticket);
+            self.try_finish(turn, ticket);
+        }
+    }
+
+    /// Fails or retries the requests that have timed out.
+    pub(in crate::core) fn expire_requests(&mut self, turn: &mut TurnState<'_>) {
+        self.promote_if_late(turn);
+        let mut timed_out = Vec::new();
+        for (ticket, pending) in &self.pending_requests {
+            let until_ms = match pending.awaited {
+                Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
+                _ => pending.deadline_ms,
+            };
+            if until_ms <= turn.now.mono_ms {
+                timed_out.push(*ticket);
+            }
+        }
+
+        let mut retries: BTreeMap<Route, Vec<QueuedRequest>> = BTreeMap::new();
+        for ticket in timed_out {
+            // These may still complete the quorum, and so end the request.
+            self.count_waiting_acks(turn, ticket);
+            let Some(pending) = self.pending_requests.remove(&ticket) else { continue };
+            if pending.deadline_ms > turn.now.mono_ms {
+                // Only the grace period has ended, so there is time for a retry.
+                let queue = retries.entry(pending.route()).or_default();
+                if let Some(retry) = self.retry_or_fail(turn, ticket, pending) {
+                    queue.push(retry);
+                }
+            } else {
+                self.finish_without_quorum(turn, pending);
+            }
+        }
+        self.queue_in_front(retries);
+    }
+
+    /// Ends a request with the answers received so far.
+    pub(super) fn finish_without_quorum(&mut self, turn: &mut TurnState<'_>, pending: PendingRequest) {
+        let PendingRequest { origin, partition, required_quorum: need, receipt, bootstrap_acks, awaited, .. } = pending;
+        let failure = match awaited {
+            Awaited::Explain { nodes, mut reports, .. } => {
+                let reports = nodes.into_iter().map(|(node, part)| (node, part, reports.remove(&node))).collect();
+                return turn.out.push(origin.answer(Answer::Explained(reports)));
+            }
+            Awaited::Forwarded { to, read, .. } => {
+                // The other node may have executed a write without answering.
+                Failure::NoQuorum { needed: 1, answered: Vec::new(), silent: vec![to], may_take_effect: read.is_none() }
+            }
+            Awaited::Write(written) => {
+                // In a term, a call that has changed nothing waits too.
+                let may_take_effect = !need.is_strict || !written.own.context.is_empty();
+                let mut failure = self.no_quorum(partition, need, receipt.all().into_vec(), may_take_effect);
+                // Bootstrapping nodes that have acknowledged are not in the receipt, but were not silent.
+                if let Failure::NoQuorum { silent, .. } = &mut failure {
+                    silent.retain(|node| bootstrap_acks.iter().all(|(held, _)| held != node));
+                }
+                failure
+            }
+            Awaited::Read(_) => self.no_quorum(partition, need, receipt.all().into_vec(), false),
+        };
+        turn.out.push(origin.fail(failure));
+    }
+
+    /// Returns the failure of a request without a quorum, which names the nodes that have not answered.
+    pub(super) fn no_quorum(
+        &self,
+        partition: PartitionId,
+        need: QuorumCounts,
+        answered: Vec<NodeId>,
+        may_take_effect: bool,
+    ) -> Failure {
+        let route = Route { partition, locality: need.locality };
+        let mut silent: Vec<NodeId> = Vec::new();
+        if let Some(view) = &self.view {
+            silent.extend(&view.replicas_on(route).serving);
+        }
+        // Include previous owners that may still be serving.
+        if need.is_strict {
+            silent.extend(self.previous_owners_on(route).iter());
+        }
+        // Include bootstrapping nodes, which must receive writes too.
+        if (need.is_strict || may_take_effect)
+            && let Some(view) = &self.view
+        {
+            silent.extend(&view.replicas_on(route).filling);
+        }
+        silent.retain(|node| !answered.contains(node));
+        Failure::NoQuorum { needed: need.max_count(), answered, silent, may_take_effect }
+    }
+}
