@@ -1,30 +1,39 @@
 //! Anti-entropy: replicas exchange clocks, and pull or stream the events that they lack. Nothing is sent once all replicas
 //! know that their clocks are equal.
+//!
+//! If replica B has missed a write that A holds:
+//!
+//! 1. In its next round, A sends its clock to each peer that is not known to agree ([`Core::sync_partition`]).
+//! 2. B finds dots in it that it lacks ([`Core::on_clock`]), and sends what it has ([`Core::pull`]).
+//! 3. A looks the missing dots up in its log, and sends the current state of their cells in pages ([`Core::on_pull`]).
+//!    If the log does not reach back that far, B asks for the whole partition as a stream ([`Core::on_must_stream`]).
+//! 4. B stores the pages, and applies them in causal order ([`Core::on_page`]).
+//! 5. B reports its new clock ([`Core::on_transfer_end`]). Dots that all replicas have are *stable*, and leave the log.
+//!
+//! Any of these messages may be lost. The clocks are then not known to agree, so a later round tries again.
+
+mod cleanup;
+mod pull;
+mod stale;
 
 use std::collections::BTreeSet;
 
-use crate::cluster::SILENCE_MS;
 use crate::context::Context;
-use crate::core::in_flight::RepairRequest;
 use crate::core::moves::bootstraps_without_majority;
 use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, TurnState};
-use crate::id::{Actor, Incarnation, NodeId, PartitionId};
+use crate::id::{Actor, NodeId, PartitionId};
 use crate::layout::View;
-use crate::layout::detours::Detour;
-use crate::message::{ClockNote, Message, MissingKeys, Page};
-use crate::partition::{Backlog, Partition, Receiver};
-
-/// A stream without progress for this long is restarted, possibly from another source.
-const STREAM_STALL_MS: u64 = 600_000;
-
-/// The most logs that are truncated per tick while their total size is over the limit.
-const LOGS_PER_TICK: usize = 8;
+use crate::message::{ClockNote, Message};
 
 impl Core {
     /// Runs one anti-entropy round for a partition.
     pub(super) fn sync_partition(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         self.resume_patches(turn, partition);
-        let Some(view) = self.view.clone().filter(|_| !self.jobs.is_busy(partition)) else { return };
+        let Some(view) = self.view.clone() else { return };
+        // A job is working on a copy of the partition's state.
+        if self.jobs.is_busy(partition) {
+            return;
+        }
         self.query_previous_owners(turn, &view, partition);
         self.store_retractions(turn, partition);
         self.sample_zone_lag(&view, partition, Some(turn.now.mono_ms));
@@ -35,10 +44,14 @@ impl Core {
         if !replicas.contains(self.me.node) && !local.holds_anything() {
             return self.finish_drop(turn, &view, partition);
         }
+
+        // Only one pull runs at a time, so a lost one would block all repair.
         local.time_out_pull(turn.now.mono_ms, ANSWER_TIMEOUT_MS);
         self.collect_garbage(turn, &view, partition);
         self.clear_stale_flags(&view, partition, turn.now.mono_ms);
         self.survey_members(turn, &view, partition);
+
+        // The only holder of a partition has no peer to compare with.
         let is_me = |node| node == self.me.node;
         if !replicas.serving.is_empty() && replicas.all().chain(self.unconfirmed_owners(partition)).all(is_me) {
             return;
@@ -52,31 +65,11 @@ impl Core {
         self.verify(turn, partition);
     }
 
-    /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
-    fn collect_garbage(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        local.cleanup.max_sealable_incarnation = match self.settings.over_after_ms {
-            0 => Some(Incarnation(u32::MAX)),
-            after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
-        };
-        if view.coordinator(partition) == Some(self.me.node) && local.may_expire(turn.now.wall_ms) {
-            self.active_expiry.add(partition);
-        }
-        if local.awaits_stability() {
-            self.transact_or_warn(turn, partition, |p, txn| p.advance_stability(txn));
-        }
-        if self.partitions.get(partition).is_some_and(Partition::can_prune_residuals) {
-            self.transact_or_warn(turn, partition, |p, txn| p.prune_residuals(txn));
-        }
-        if self.partitions.get(partition).is_some_and(Partition::is_measuring_log) {
-            self.transact_or_warn(turn, partition, |p, txn| p.measure_log(txn));
-        }
-    }
-
     /// Iterates over the previous owners that have not told this owner yet that they have stopped serving.
     fn unconfirmed_owners(&self, partition: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
-        let is_owner = self.is_replica(partition);
-        self.previous_owners.of(partition).iter().copied().filter(move |_| is_owner)
+        static NO_NODES: BTreeSet<NodeId> = BTreeSet::new();
+        let nodes = if self.is_replica(partition) { self.previous_owners.of(partition) } else { &NO_NODES };
+        nodes.iter().copied()
     }
 
     /// Asks for the clocks and fence reports that counter resets and retired incarnations wait for.
@@ -84,11 +77,15 @@ impl Core {
         let Some(local) = self.partitions.get(partition) else { return };
         let to_poll = if self.is_replica(partition) { local.nodes_to_poll() } else { BTreeSet::new() };
         let to_close = local.missing_fence_reports();
-        for node in to_poll.into_iter().filter(|node| view.alive.contains(node)) {
-            self.send_clock(turn, view, partition, node, true);
+        for node in to_poll {
+            if view.alive.contains(&node) {
+                self.send_clock(turn, view, partition, node, true);
+            }
         }
-        for (node, actor) in to_close.into_iter().filter(|(node, _)| view.alive.contains(node)) {
-            turn.out.push(Action::Send(node, Message::Close(partition, actor)));
+        for (node, actor) in to_close {
+            if view.alive.contains(&node) {
+                turn.out.push(Action::Send(node, Message::Close(partition, actor)));
+            }
         }
     }
 
@@ -105,46 +102,53 @@ impl Core {
         let can_drop_copy = !is_owner && replicas.filling.is_empty();
         let may_be_stale = local.catch_up.has_skipped_layout || local.catch_up.may_be_stale || local.awaits_reports();
         let needs_peer_clocks = polls_all_members || polls_former || can_drop_copy || may_be_stale;
+
         let is_in_sync = |node: &NodeId| {
             let Some(peer) = local.peers.get(node) else { return false };
-            let sent = peer.last_sent_clock.as_ref();
+            // The peer needs this node's latest clock too, to pull and to prune its log.
+            let Some((sent_placement, sent_clock)) = &peer.last_sent_clock else { return false };
+            if *sent_placement != placement || sent_clock != local.clock() {
+                return false;
+            }
             // A node that is not a replica receives no further writes.
             let is_covered = if is_owner { peer.clock == *local.clock() } else { peer.clock.has_all_of(local.clock()) };
-            sent.is_some_and(|(digest, clock)| *digest == placement && clock == local.clock())
-                && is_covered
+            is_covered
                 && peer.placement_digest == placement
                 && (peer.is_serving || !replicas.serving.contains(node))
                 && (peer.sees_me_as_replica || !is_owner)
                 && (peer.has_fresh_report || !needs_peer_clocks)
         };
-        let members = view.alive.iter().copied().filter(|_| polls_all_members);
-        let former = replicas.former.iter().copied().filter(|_| polls_former);
-        let unsynced = replicas.all().chain(members).chain(former).filter(|node| !is_in_sync(node));
-        let peers = unsynced.chain(self.unconfirmed_owners(partition));
-        peers.filter(|node| *node != self.me.node && view.alive.contains(node)).collect()
-    }
 
-    /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
-    pub(super) fn truncate_logs(&mut self, turn: &mut TurnState<'_>) {
-        let locals = self.partitions.iter().filter(|local| local.cluster.is_replica && !self.jobs.is_busy(local.id));
-        let mut logs: Vec<(u64, PartitionId)> = locals.map(|local| (local.log_bytes(), local.id)).collect();
-        let mut total_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
-        self.is_over_log_limit = total_bytes > self.settings.log_bytes;
-        if !self.is_over_log_limit {
-            return;
-        }
-        logs.sort_unstable_by_key(|log| std::cmp::Reverse(*log));
-        // Some logs cannot be truncated yet.
-        for (bytes, partition) in logs.into_iter().take(LOGS_PER_TICK) {
-            if total_bytes <= self.settings.log_bytes {
-                break;
+        let is_reachable_peer = |node: &NodeId| *node != self.me.node && view.alive.contains(node);
+        let mut peers = BTreeSet::new();
+        let mut add_if_unsynced = |node: NodeId| {
+            if !is_in_sync(&node) && is_reachable_peer(&node) {
+                peers.insert(node);
             }
-            self.transact_or_warn(turn, partition, |p, txn| p.truncate_log(txn));
-            let left = self.partitions.get(partition).map_or(0, |local| local.log_bytes());
-            total_bytes = total_bytes.saturating_sub(bytes.saturating_sub(left));
+        };
+        for node in replicas.all() {
+            add_if_unsynced(node);
         }
+        if polls_all_members {
+            for node in &view.alive {
+                add_if_unsynced(*node);
+            }
+        }
+        if polls_former {
+            for node in &replicas.former {
+                add_if_unsynced(*node);
+            }
+        }
+        // A previous owner is asked even if the clocks agree, since its reply tells whether it still serves.
+        for node in self.unconfirmed_owners(partition) {
+            if is_reachable_peer(&node) {
+                peers.insert(node);
+            }
+        }
+        peers
     }
 
+    /// Sends the partition's clock to a peer, with this node's view of their roles.
     pub(super) fn send_clock(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -165,9 +169,11 @@ impl Core {
             placement,
             serves: replicas.serving.contains(&self.me.node) && !self.partitions_to_bootstrap.contains(&partition),
         };
+        // The peer may prune its log or drop its copy because of this clock, so a crash must not take it back.
         self.emit_when_on_disk(turn, partition, Action::Send(to, Message::Clock(partition, note, clock)));
     }
 
+    /// Records a peer's clock, and pulls from the peer if it has events that this replica lacks.
     pub(super) fn on_clock(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -192,12 +198,15 @@ impl Core {
         let Some(local) = self.partitions.get_mut(partition) else { return };
         let is_idle = local.can_pull();
         if note.ask {
+            // The reply asks for none in return, which ends the exchange.
             self.send_clock(turn, &view, partition, from, false);
         }
         if is_behind && is_idle && !waits_for_relay && view.replicas(partition).contains(self.me.node) {
             self.pull(turn, partition, from);
         }
-        self.transact_or_warn(turn, partition, |p, txn| p.advance_stability(txn));
+
+        // This may be the last clock that the pruning of the log, or a move, has waited for.
+        self.transact_or_warn(turn, partition, |local, txn| local.advance_stability(txn));
         self.try_finish_move(turn, partition);
         self.queue_sweep_if_due(turn, &view, partition);
     }
@@ -208,161 +217,6 @@ impl Core {
         if local.cluster.roster.has_fenced(&actor) {
             let closed = Action::Send(from, Message::Closed(partition, actor, local.received_dots().until(&actor)));
             self.emit_when_on_disk(turn, partition, closed);
-        }
-    }
-
-    pub(super) fn pull(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, from: NodeId) {
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        local.catch_up.pending_pull = Some((from, turn.now.mono_ms));
-        turn.out.push(Action::Send(from, Message::Pull(partition, local.known_for(from))));
-    }
-
-    pub(super) fn on_pull(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
-        let now_ms = turn.now.mono_ms;
-        let request = RepairRequest::Missing(clock.clone());
-        if self.repairs_in_flight.is_in_flight(from, partition, &request, now_ms) {
-            return;
-        }
-        let receiver = self.receiver(turn, from);
-        let backlog = self.transact_or_warn(turn, partition, |p, txn| {
-            Ok((p.backlog(txn, receiver, clock)?, p.clock().clone(), p.residual().clone()))
-        });
-        match backlog {
-            None => {}
-            Some((Backlog::Stream, ..)) => turn.out.push(Action::Send(from, Message::MustStream(partition))),
-            Some((Backlog::Keys(keys, more), own, residual)) => {
-                if !keys.is_empty() {
-                    self.repairs_in_flight.record(from, partition, request, now_ms);
-                }
-                let missing = Box::new(MissingKeys { keys, clock: own, residual, more, asked_with: clock.clone() });
-                self.send_page(turn, partition, from, Page::Missing(missing));
-            }
-        }
-    }
-
-    pub(super) fn receiver(&self, turn: &TurnState<'_>, node: NodeId) -> Receiver {
-        Receiver {
-            node,
-            is_remote: self.view.as_ref().is_some_and(|view| view.is_remote(node)),
-            now_ms: turn.now.mono_ms,
-        }
-    }
-
-    /// Stores a page whose source lacks `needs`, applies what has stopped waiting, and asks for the next page.
-    pub(super) fn on_page(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        from: NodeId,
-        partition: PartitionId,
-        page: Page,
-        needs: &Context,
-    ) {
-        if !self.is_replica(partition) {
-            return;
-        }
-        for (_, state) in page.keys().iter().flat_map(|key| &key.cells) {
-            self.observe_hlc(crdt::reading::latest(&state.live), turn.now.wall_ms);
-        }
-        let now_ms = turn.now.mono_ms;
-        let has_more = matches!(&page, Page::Missing(missing) if missing.more);
-        let is_expected = self.transact_or_warn(turn, partition, |p, txn| match page {
-            Page::Missing(missing) => Ok(p.receive_missing(txn, from, missing, needs)),
-            Page::Range(range) => Ok(p.receive_range(txn, from, range, (needs, now_ms))),
-        });
-        if is_expected != Some(true) {
-            return;
-        }
-        if has_more {
-            self.pull(turn, partition, from);
-        }
-        self.apply_waiting(turn, partition);
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        // The next owner coordinates meanwhile.
-        local.catch_up.may_be_stale |= local.is_far_behind();
-        if let Some(stream) = local.inbound().filter(|stream| stream.source == from) {
-            turn.out.push(Action::Send(from, Message::Stream(partition, stream.cursor.clone())));
-        }
-    }
-
-    /// Reports the new clock at once, because the source may be waiting for it.
-    pub(super) fn on_transfer_end(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, source: NodeId) {
-        let (Some(view), Some(local)) = (self.view.clone(), self.partitions.get(partition)) else { return };
-        if local.is_pulling_from(source) {
-            return;
-        }
-        if source != self.me.node {
-            self.send_clock(turn, &view, partition, source, false);
-        }
-        if view.is_remote(source) {
-            self.notify_own_zone(turn, &view, partition);
-        }
-        self.try_finish_move(turn, partition);
-    }
-
-    /// The source has damaged records in the requested range.
-    pub(super) fn on_unreadable(&mut self, from: NodeId, partition: PartitionId) {
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        if local.inbound().is_some_and(|stream| stream.source == from) {
-            local.abandon_stream();
-            local.damage.damaged_source = Some(from);
-        }
-    }
-
-    pub(super) fn on_must_stream(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId) {
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        // A late duplicate must not discard the pages that have arrived since.
-        let is_current = local.is_pulling_from(from) || !local.has_transfer_from(from);
-        local.finish_pull(from);
-        // Skip a source with damaged records only once: it may have the only copy, and be repaired by the next try.
-        if !is_current || local.inbound().is_some() || local.damage.damaged_source.take() == Some(from) {
-            return;
-        }
-        local.catch_up.may_be_stale = true;
-        let now_ms = turn.now.mono_ms;
-        if self.transact_or_warn(turn, partition, |p, txn| Ok(p.begin_stream(txn, from, now_ms))) == Some(true) {
-            turn.out.push(Action::Send(from, Message::Stream(partition, None)));
-        }
-    }
-
-    /// Requests a lost range again, and abandons the stream if its source is unreachable or stalled.
-    fn watch_stream(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        let Some(stream) = local.inbound() else { return };
-        let silence_ms = turn.now.mono_ms.saturating_sub(stream.last_progress_ms);
-        if !view.alive.contains(&stream.source) || silence_ms > STREAM_STALL_MS {
-            local.abandon_stream();
-        } else if silence_ms > ANSWER_TIMEOUT_MS {
-            turn.out.push(Action::Send(stream.source, Message::Stream(partition, stream.cursor.clone())));
-        }
-    }
-
-    /// Clears the skipped-layout flag once this node has caught up with the reachable holders, and the absence flag
-    /// if a majority of the owners is reachable too.
-    pub(super) fn clear_stale_flags(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
-        let me = self.me.node;
-        let replicas = view.replicas(partition);
-        let local = self.partitions.get_mut(partition);
-        let Some(local) = local.filter(|local| local.catch_up.has_skipped_layout || local.catch_up.may_be_stale) else {
-            return;
-        };
-        let is_holder = |node: &&NodeId| **node != me && (replicas.contains(**node) || replicas.former.contains(node));
-        if view.alive.iter().filter(is_holder).all(|node| local.has_caught_up_with(node)) {
-            let reachable = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
-            // A member that has not heard of this node's return still turns to the next owner.
-            let is_known = view.detours.values().all(|detour| *detour != Detour::Unknown);
-            // An owner that has not connected yet may be the deputy, and its deltas do not arrive here.
-            let is_recent = |since_ms: u64| now_ms <= since_ms + 2 * SILENCE_MS;
-            let awaits_link = local.catch_up.resumed_at_ms.is_some_and(is_recent)
-                && replicas.serving.iter().any(|node| view.detours.contains_key(node));
-            let has_majority = reachable >= usize::from(replicas.majority());
-            let takes_over = local.catch_up.may_be_stale && is_known && !awaits_link && has_majority;
-            local.catch_up.may_be_stale &= !takes_over;
-            local.catch_up.has_skipped_layout = false;
-            // Right after a start, live owners have not reported yet.
-            local.catch_up.resumed_at_ms.take_if(|since_ms| (reachable > 1 && !awaits_link) || !is_recent(*since_ms));
-            if takes_over {
-                self.take_over(view, partition, now_ms);
-            }
         }
     }
 }

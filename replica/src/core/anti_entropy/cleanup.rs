@@ -1,0 +1,53 @@
+//! Prunes what no replica needs any more, and keeps the logs within their limit.
+
+use crate::core::{Core, TurnState};
+use crate::id::{Incarnation, PartitionId};
+use crate::layout::View;
+use crate::partition::Partition;
+
+/// The most logs that are truncated per tick while their total size is over the limit.
+const LOGS_PER_TICK: usize = 8;
+
+impl Core {
+    /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
+    pub(super) fn collect_garbage(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
+        let Some(local) = self.partitions.get_mut(partition) else { return };
+        local.cleanup.max_sealable_incarnation = match self.settings.over_after_ms {
+            0 => Some(Incarnation(u32::MAX)),
+            after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
+        };
+        if view.coordinator(partition) == Some(self.me.node) && local.may_expire(turn.now.wall_ms) {
+            self.active_expiry.add(partition);
+        }
+        if local.awaits_stability() {
+            self.transact_or_warn(turn, partition, |local, txn| local.advance_stability(txn));
+        }
+        if self.partitions.get(partition).is_some_and(Partition::can_prune_residuals) {
+            self.transact_or_warn(turn, partition, |local, txn| local.prune_residuals(txn));
+        }
+        if self.partitions.get(partition).is_some_and(Partition::is_measuring_log) {
+            self.transact_or_warn(turn, partition, |local, txn| local.measure_log(txn));
+        }
+    }
+
+    /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
+    pub(in crate::core) fn truncate_logs(&mut self, turn: &mut TurnState<'_>) {
+        let locals = self.partitions.iter().filter(|local| local.cluster.is_replica && !self.jobs.is_busy(local.id));
+        let mut logs: Vec<(u64, PartitionId)> = locals.map(|local| (local.log_bytes(), local.id)).collect();
+        let mut total_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
+        self.is_over_log_limit = total_bytes > self.settings.log_bytes;
+        if !self.is_over_log_limit {
+            return;
+        }
+        logs.sort_unstable_by_key(|log| std::cmp::Reverse(*log));
+        // Some logs cannot be truncated yet.
+        for (bytes, partition) in logs.into_iter().take(LOGS_PER_TICK) {
+            if total_bytes <= self.settings.log_bytes {
+                break;
+            }
+            self.transact_or_warn(turn, partition, |local, txn| local.truncate_log(txn));
+            let left = self.partitions.get(partition).map_or(0, |local| local.log_bytes());
+            total_bytes = total_bytes.saturating_sub(bytes.saturating_sub(left));
+        }
+    }
+}
