@@ -1,4 +1,8 @@
 //! Holds answers and acknowledgements back until their batch is as durable as promised.
+//!
+//! The core does no I/O. The changes of a turn form a numbered batch, which the shell stores. Anything that must not be
+//! seen before that batch is on disk is [deferred](Core::defer) under its number, and released when the shell
+//! [reports the flush](Core::on_flushed). [`Core::awaited_batch`] decides what has to wait.
 
 use crate::core::{Action, Core, Durability, Reservation, TurnState};
 use crate::id::{NodeId, PartitionId};
@@ -18,7 +22,7 @@ pub(super) enum Deferred {
     /// This node's own acknowledgement of a write that it has applied, or holds.
     OwnWrite { ticket: Ticket, level: AckLevel, is_applied: bool },
     /// A reply that goes into a bundle.
-    Reply(NodeId, (PartitionId, Ticket), Reply),
+    Reply { to: NodeId, partition: PartitionId, ticket: Ticket, reply: Reply },
     /// This node's own report for an explain request.
     OwnReport(Ticket, Box<OwnerReport>),
 }
@@ -33,14 +37,18 @@ pub(super) enum WaitFor {
 }
 
 impl Core {
+    /// Releases everything that has waited for this batch or an earlier one, in the order of the batches.
     pub(super) fn on_flushed(&mut self, turn: &mut TurnState<'_>, seq: BatchSeq) {
         self.flushed_batch = self.flushed_batch.max(seq);
         let later = self.awaiting_flush.split_off(&BatchSeq(seq.0 + 1));
-        for deferred in std::mem::replace(&mut self.awaiting_flush, later).into_values().flatten() {
+        let flushed = std::mem::replace(&mut self.awaiting_flush, later);
+        for deferred in flushed.into_values().flatten() {
             match deferred {
                 Deferred::Action(action, _) => turn.out.push(action),
                 Deferred::OwnWrite { ticket, level, is_applied } => self.on_own_write(turn, ticket, level, is_applied),
-                Deferred::Reply(to, about, reply) => self.reply_to_node(to, about, reply, turn),
+                Deferred::Reply { to, partition, ticket, reply } => {
+                    self.reply_to_node(turn, to, partition, ticket, reply)
+                }
                 Deferred::OwnReport(ticket, report) => self.on_inspected(turn, self.me.node, ticket, *report),
             }
         }
@@ -48,12 +56,17 @@ impl Core {
 
     /// The last batch that changed the partition.
     pub(super) fn last_batch_of(&self, partition: PartitionId) -> BatchSeq {
-        self.partitions.get(partition).map_or(BatchSeq::default(), |p| p.last_batch)
+        match self.partitions.get(partition) {
+            Some(local) => local.last_batch,
+            None => BatchSeq::default(),
+        }
     }
 
+    /// Emits an action now, or after the flush that it has to wait for.
     pub(super) fn emit_after(&mut self, turn: &mut TurnState<'_>, until: WaitFor, action: Action) {
         match self.awaited_batch(until) {
             Some(seq) => {
+                // An answer occupies memory while it waits, so it counts against the read budget.
                 let reservation = self.read_budget.reserve_for_action(&action);
                 self.defer(seq, Deferred::Action(action, reservation));
             }
@@ -74,8 +87,11 @@ impl Core {
         self.emit_when_on_disk(turn, partition, Action::Send(to, page.message(partition, needs)));
     }
 
+    /// Asks the shell to flush at once, if the partition has changes that are not on disk.
     pub(super) fn request_flush(&mut self, partition: PartitionId) {
-        self.wants_flush |= self.last_batch_of(partition) > self.flushed_batch;
+        if self.last_batch_of(partition) > self.flushed_batch {
+            self.wants_flush = true;
+        }
     }
 
     /// Returns whether, since the last call, a transfer or a term has begun to wait for a flush. A shell that
@@ -84,6 +100,7 @@ impl Core {
         std::mem::take(&mut self.wants_flush)
     }
 
+    /// Keeps an item until a batch is flushed.
     pub(super) fn defer(&mut self, until: BatchSeq, deferred: Deferred) {
         assert!(self.flushed_batch < until && until <= self.last_batch, "only a batch in flight is ever flushed");
         // Usually one item waits per batch, and the default capacity of four exceeds the allocator's fast size classes.
@@ -95,12 +112,14 @@ impl Core {
         self.awaited_batch(WaitFor::Promised(self.last_batch_of(partition)))
     }
 
+    /// Returns the batch whose flush is still needed to meet a condition, or `None` if it is met.
     pub(super) fn awaited_batch(&self, until: WaitFor) -> Option<BatchSeq> {
         let seq = match (until, self.settings.durability) {
+            // These settings promise only that a write is applied.
             (WaitFor::Promised(_), Durability::Applied | Durability::Volatile) => return None,
             (WaitFor::Promised(seq), Durability::Flushed) | (WaitFor::OnDisk(seq), _) => seq,
         };
-        (seq > self.flushed_batch).then_some(seq)
+        if seq > self.flushed_batch { Some(seq) } else { None }
     }
 
     /// Returns the level of this node's acknowledgement for the `requested` one.

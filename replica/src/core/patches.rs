@@ -77,7 +77,7 @@ impl Core {
             && let Some(next) = queue.pop_front()
         {
             if self.can_patch(turn, partition, next.needs.as_ref(), &next.changes) {
-                self.accept_delta(turn, partition, (next.from, next.ack), next.needs, next.changes);
+                self.accept_delta(turn, partition, next.from, next.ack, next.needs, next.changes);
             } else if turn.now.mono_ms < next.arrived_ms.saturating_add(self.settings.timeout_ms) {
                 queue.push_front(next);
                 break;

@@ -64,26 +64,26 @@ impl Core {
             Message::Detour(ticket, request) => self.on_detour(turn, from, ticket, request),
             Message::Bundle(bundle) => {
                 let mut items = bundle.items();
-                while let Some(message) = self.receive_items(turn, (from, &mut items), 0, &mut |_, _, _| true) {
+                while let Some(message) = self.receive_items(turn, from, &mut items, 0, &mut |_, _, _| true) {
                     self.on_message(turn, from, message);
                 }
             }
             Message::Forwarded(ticket, _, answer) => self.on_forwarded(turn, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(turn, by, ticket, answer),
             Message::OrderedDelta(_, delivery, needs, changes) => {
-                self.on_delta(turn, (from, partition), delivery, Some(needs), changes);
+                self.on_delta(turn, from, partition, delivery, Some(needs), changes);
             }
             Message::Delta(ticket, _, level, changes) => {
-                self.on_delta(turn, (from, partition), Delivery::Acknowledge(ticket, level), None, changes);
+                self.on_delta(turn, from, partition, Delivery::Acknowledge(ticket, level), None, changes);
             }
             Message::DeltaFor(to, ticket, _, level, changes) => {
-                self.on_delta(turn, (from, partition), Delivery::AcknowledgeTo(to, ticket, level), None, changes);
+                self.on_delta(turn, from, partition, Delivery::AcknowledgeTo(to, ticket, level), None, changes);
             }
             Message::DeltaWritten(ticket, _, level, written, changes) => {
-                self.on_delta(turn, (from, partition), Delivery::Written(ticket, level, written), None, changes);
+                self.on_delta(turn, from, partition, Delivery::Written(ticket, level, written), None, changes);
             }
             Message::Relay(_, rest, changes) => {
-                self.on_delta(turn, (from, partition), Delivery::Relay(rest), None, changes);
+                self.on_delta(turn, from, partition, Delivery::Relay(rest), None, changes);
             }
             Message::DeltaWaiting(ticket, _, level) => self.on_delta_waiting(turn, from, ticket, level),
             Message::DeltaHeld(ticket, _, ack_level) => self.on_write_ack(turn, from, ticket, ack_level, None),
@@ -103,10 +103,10 @@ impl Core {
             }
             Message::FetchedNothing(ticket, _) => self.on_declined(turn, from, ticket),
             Message::Inspect(ticket, partition, key) => {
-                self.on_inspect(turn, (from, ticket), partition, &key.0, AckLevel::Memory);
+                self.on_inspect(turn, from, ticket, partition, &key.0, AckLevel::Memory);
             }
             Message::InspectStored(ticket, partition, key) => {
-                self.on_inspect(turn, (from, ticket), partition, &key.0, AckLevel::Disk);
+                self.on_inspect(turn, from, ticket, partition, &key.0, AckLevel::Disk);
             }
             Message::Inspected(ticket, _, report) if self.pending_requests.contains_key(&ticket) => {
                 self.on_inspected(turn, from, ticket, *report);

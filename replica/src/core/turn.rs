@@ -111,7 +111,7 @@ impl Turn<'_> {
         let Self { core, state } = self;
         let first_action_index = state.out.len();
         core.note_time(state.now);
-        let message = core.receive_items(state, (from, items), waited_ms, admits);
+        let message = core.receive_items(state, from, items, waited_ms, admits);
         core.end_event(state, None, first_action_index);
         message
     }

@@ -1,9 +1,12 @@
 //! Handles the items of a bundle. Anything but the usual case becomes the ordinary message that the item stands for.
+//!
+//! Each `take_` function returns whether it has handled its item. If not, the ordinary message does the work.
 
+use crate::context::Context;
 use crate::core::bundles::MemberIndex;
 use crate::core::coordinate::Caller;
 use crate::core::{Action, Core, Durability, Origin, TurnState};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::claims::Limit as _;
 use crate::message::{Change, IncarnationLimit, Message};
 use crate::operation::Operation;
@@ -16,37 +19,32 @@ use crate::store::Txn;
 /// Tells whether a forwarded request on this stored key may be executed at once. The flag is set for a write.
 pub(in crate::core) type Admits<'a> = dyn FnMut(PartitionId, &[u8], bool) -> bool + 'a;
 
+/// The sender of a bundle, and how long the bundle has waited on this node.
+#[derive(Clone, Copy)]
+struct Arrival {
+    from: NodeId,
+    /// `None` if the sender is not among the members of the bundles.
+    sender: Option<MemberIndex>,
+    waited_ms: u64,
+}
+
 impl Core {
     /// See [`Turn::receive`](crate::Turn::receive).
     pub(in crate::core) fn receive_items(
         &mut self,
         turn: &mut TurnState<'_>,
-        (from, items): (NodeId, &mut Items<'_>),
+        from: NodeId,
+        items: &mut Items<'_>,
         waited_ms: u64,
         admits: &mut Admits<'_>,
     ) -> Option<Message> {
         self.hedges.clear_slow(from);
-        let sender = self.bundles.index_of(from);
+        let arrival = Arrival { from, sender: self.bundles.index_of(from), waited_ms };
         while let Some(item) = items.take_next() {
             let actors = &items.actors;
-            let is_handled = |item: &Item<'_>| match (item.replies(), sender) {
-                (Some((reply, tickets)), _) => {
-                    tickets.for_each(|ticket| self.on_reply(turn, (from, sender), ticket, reply));
-                    true
-                }
-                (None, _) if item.kind == Kind::Digest => {
-                    self.on_coordinator_digest(turn, from, item.ticket, item.digest());
-                    true
-                }
-                (None, None) => false,
-                (None, Some(sender)) => match item.kind {
-                    Kind::Write => self.take_write(turn, from, (item, actors), waited_ms, admits),
-                    Kind::Read if item.timeout_ms() <= waited_ms => false,
-                    Kind::Read | Kind::Check => self.take_check(turn, sender, (item, actors), admits),
-                    _ => item.delta(actors).is_ok_and(|delta| self.take_delta(turn, sender, item, delta)),
-                },
-            };
-            if item.as_ref().is_ok_and(is_handled) {
+            if let Ok(item) = &item
+                && self.take_item(turn, arrival, item, actors, admits)
+            {
                 continue;
             }
             match item.and_then(|item| item.to_message(from, actors)) {
@@ -57,23 +55,62 @@ impl Core {
         None
     }
 
+    /// Handles one item according to its kind.
+    #[inline]
+    fn take_item(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        arrival: Arrival,
+        item: &Item<'_>,
+        actors: &ActorTable,
+        admits: &mut Admits<'_>,
+    ) -> bool {
+        let Arrival { from, sender, waited_ms } = arrival;
+        if let Some((reply, tickets)) = item.replies() {
+            for ticket in tickets {
+                self.on_reply(turn, from, sender, ticket, reply);
+            }
+            return true;
+        }
+        if item.kind == Kind::Digest {
+            self.on_coordinator_digest(turn, from, item.ticket, item.digest());
+            return true;
+        }
+        // The other items are answered in a bundle, and only a member has one.
+        let Some(sender) = sender else { return false };
+        match item.kind {
+            Kind::Write => self.take_write(turn, from, item, actors, waited_ms, admits),
+            Kind::Read if item.timeout_ms() <= waited_ms => false,
+            Kind::Read | Kind::Check => self.take_check(turn, sender, item, actors, admits),
+            _ => match item.delta(actors) {
+                Ok(delta) => self.take_delta(turn, sender, item, delta),
+                Err(_) => false,
+            },
+        }
+    }
+
     /// Executes a forwarded write. A call goes to the shell instead, since it may take long, or name further keys.
     #[inline]
     fn take_write(
         &mut self,
         turn: &mut TurnState<'_>,
         from: NodeId,
-        (item, actors): (&Item<'_>, &ActorTable),
+        item: &Item<'_>,
+        actors: &ActorTable,
         waited_ms: u64,
         admits: &mut Admits<'_>,
     ) -> bool {
         let Ok(mut request) = item.request(actors).map(Box::new) else { return false };
         let is_call = matches!(request.operation, Operation::Write(crate::operation::Write::Call(_)));
+        // The sender's timeout has been running while the bundle waited here.
         let left_ms = item.timeout_ms().saturating_sub(waited_ms);
         request.timeout_ms = Some(left_ms as u32);
         let caller = Caller::CountsAcks(Origin::Node(from, item.ticket, item.partition));
-        let Some(plan) = self.plan_fast(&request).filter(|_| !is_call && left_ms > 0) else { return false };
-        admits(item.partition, &request.key, true) && self.start_fast(turn, caller, plan, request).is_ok()
+        let Some(plan) = self.plan_fast(&request) else { return false };
+        if is_call || left_ms == 0 || !admits(item.partition, &request.key, true) {
+            return false;
+        }
+        self.start_fast(turn, caller, plan, request).is_ok()
     }
 
     /// Replies to a read whose digest matches, or whose sender may only lack the deltas that are on their way.
@@ -82,18 +119,23 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         sender: MemberIndex,
-        (item, actors): (&Item<'_>, &ActorTable),
+        item: &Item<'_>,
+        actors: &ActorTable,
         admits: &mut Admits<'_>,
     ) -> bool {
         let partition = item.partition;
         let is_coordinator = item.kind == Kind::Read;
-        let counts = self.bundles.owners(partition).is_some_and(|owners| owners.position(sender).is_some())
-            && if is_coordinator { self.is_current(partition) } else { self.can_be_read_now(partition) };
-        let (true, Some(local), Some((key, digest))) =
-            (counts, self.partitions.get(partition), item.key_and_digest(actors))
-        else {
+        let is_from_owner = self.bundles.owners(partition).is_some_and(|owners| owners.position(sender).is_some());
+        if !is_from_owner {
             return false;
-        };
+        }
+        let can_answer = if is_coordinator { self.is_current(partition) } else { self.can_be_read_now(partition) };
+        if !can_answer {
+            return false;
+        }
+        let Some(local) = self.partitions.get(partition) else { return false };
+        let Some((key, digest)) = item.key_and_digest(actors) else { return false };
+
         // The coordinator's clock decides what has expired.
         let now_ms = if is_coordinator { turn.now.wall_ms } else { 0 };
         let Ok(Some(own_digest)) = local.plain_digest(&Txn::new(turn.store, &self.table), key, now_ms) else {
@@ -101,15 +143,20 @@ impl Core {
         };
         // A digest cannot wait for a flush, because later deltas would pass it.
         let may_send_digest = is_coordinator && self.sends_digests && self.settings.durability != Durability::Flushed;
-        if (own_digest != digest && !may_send_digest) || (is_coordinator && !admits(partition, key, false)) {
+        if own_digest != digest && !may_send_digest {
             return false;
         }
-        let about = (partition, item.ticket);
+        if is_coordinator && !admits(partition, key, false) {
+            return false;
+        }
+
         if own_digest == digest {
-            self.reply_when_durable(sender, about, Reply::Matches, turn);
+            self.reply_when_durable(turn, sender, partition, item.ticket, Reply::Matches);
         } else {
-            self.bundles
-                .add((sender, partition), |bundle, delta| bundle.add_digest(about, own_digest, &mut delta.actors));
+            // The digest follows the deltas that are on their way, so the sender can read again and compare.
+            self.bundles.add(sender, partition, |bundle, delta| {
+                bundle.add_digest((partition, item.ticket), own_digest, &mut delta.actors);
+            });
             self.bundles.send_if_full(turn.out);
         }
         true
@@ -120,22 +167,24 @@ impl Core {
     fn take_delta(&mut self, turn: &mut TurnState<'_>, sender: MemberIndex, item: &Item<'_>, delta: Delta<'_>) -> bool {
         let Delta { recipient, needs, mut changes } = delta;
         let Item { partition, ticket, .. } = *item;
-        let (author, first) = (self.bundles.members[usize::from(sender)].actor, changes.next);
-        let is_next = |local: &Partition| {
-            local.cluster.is_replica
-                && !local.has_waiting()
-                && needs.as_deref().map_or_else(|| local.follows(&first), |needs| local.are_met(needs, &first))
-        };
+        let author = self.bundles.members[usize::from(sender)].actor;
+        let first = changes.next;
         let acks_to = match recipient {
             Recipient::AcksToSender => Some(sender),
-            Recipient::AcksTo(node) => self.bundles.index_of(node).filter(|_| node != self.me.node),
-            Recipient::Forwarder(..) => self.is_forwarded_to(sender, partition, ticket).then_some(sender),
+            Recipient::AcksTo(node) if node != self.me.node => self.bundles.index_of(node),
+            Recipient::Forwarder(..) if self.is_forwarded_to(sender, partition, ticket) => Some(sender),
+            Recipient::AcksTo(_) | Recipient::Forwarder(..) => None,
         };
-        let is_usual = first.actor == author
-            && author.node != self.me.node
-            && !self.jobs.is_busy(partition)
-            && self.partitions.get(partition).is_some_and(is_next);
-        let Some(acks_to) = acks_to.filter(|_| is_usual) else { return false };
+        let Some(acks_to) = acks_to else { return false };
+        // Another incarnation may be fenced, which the ordinary path checks.
+        if first.actor != author || author.node == self.me.node {
+            return false;
+        }
+        if !self.can_apply_at_once(partition, needs.as_deref(), &first) {
+            return false;
+        }
+
+        // The changes join this turn's batch, which the shell stores. If one fails, all are rolled back.
         let wall_ms = turn.now.wall_ms;
         let is_valid = |local: &Partition, change: &Change| {
             change.is_well_formed()
@@ -144,7 +193,7 @@ impl Core {
         };
         let budget = self.record_budget(turn, partition);
         let applied =
-            self.transact_within(turn, partition, budget, |p, txn| p.apply_packed(txn, &mut changes, is_valid));
+            self.transact_within(turn, partition, budget, |local, txn| local.apply_packed(txn, &mut changes, is_valid));
         let Ok((merged, latest)) = applied else { return false };
         let last_counter = changes.next.counter - 1;
         self.observe_writer_hlc(turn, author.node, latest);
@@ -154,16 +203,34 @@ impl Core {
         if !merged.merge_notes.is_empty() || merged.reused_dot.is_some() {
             self.report_merges(turn, author.node, merged);
         }
+
         match recipient {
+            // This node has forwarded the write, so it counts the acknowledgements, including its own.
             Recipient::Forwarder(outcome, level) => {
-                self.on_forwarded_outcome(turn, (sender, level), ticket, (outcome, (first, last_counter)));
+                self.on_forwarded_outcome(turn, sender, level, ticket, outcome, (first, last_counter));
             }
-            _ => {
+            Recipient::AcksToSender | Recipient::AcksTo(_) => {
                 let level = self.granted_ack_level(AckLevel::Memory);
-                self.reply_when_durable(acks_to, (partition, ticket), Reply::Held(level), turn);
+                self.reply_when_durable(turn, acks_to, partition, ticket, Reply::Held(level));
             }
         }
         self.resume_waiters(turn, partition);
         true
+    }
+
+    /// Returns whether the delta that begins with `first` is next in causal order, on a replica where nothing else waits.
+    #[inline]
+    fn can_apply_at_once(&self, partition: PartitionId, needs: Option<&Context>, first: &Dot) -> bool {
+        if self.jobs.is_busy(partition) {
+            return false;
+        }
+        let Some(local) = self.partitions.get(partition) else { return false };
+        if !local.cluster.is_replica || local.has_waiting() {
+            return false;
+        }
+        match needs {
+            Some(needs) => local.are_met(needs, first),
+            None => local.follows(first),
+        }
     }
 }

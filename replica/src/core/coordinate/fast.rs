@@ -4,27 +4,33 @@
 //! It is the ordinary protocol with less state. A request waits in a queue, and a bit stands for each owner that has
 //! answered. Whatever else may happen to it, such as a refusal, a delay or a new view, first *promotes* it to an ordinary
 //! pending request, so that all rules for failures exist once.
+//!
+//! [`Core::plan_fast`] decides whether a request qualifies, and [`Core::start_fast`] starts it. `fast/write.rs` follows a
+//! write from there to its answer.
 
+mod acks;
+mod promote;
 mod queue;
 mod read;
 mod write;
 
 use crate::context::MAX_RUN_EVENTS;
 use crate::core::bundles::{MemberIndex, Owners};
-use crate::core::coordinate::{ForwarderRole, Task};
 use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, RequestId, TICK_MS, TurnState};
+use crate::core::{Core, Origin, RequestId, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::model::place::CellKind;
-use crate::operation::{Exposure, Operation, Request};
+use crate::operation::{Operation, Request};
 use crate::pack::bundle::Reply;
 use crate::partition::Applied;
-use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumCounts, QuorumKind, Receipt};
+use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 
 pub(in crate::core) use queue::Queue;
-use queue::{Queued, State};
 pub(super) use read::LocalResult;
+
+/// The largest quorum of a read or a forwarded write on the fast path. A larger one is counted by the coordinator.
+const SMALL_QUORUM: u8 = 2;
 
 /// The result of a write, or of a read of one cell, for a caller that needs no receipt and no context.
 #[derive(Debug, Default)]
@@ -48,6 +54,7 @@ pub struct Brief {
 pub(in crate::core) enum Caller {
     /// A local client that takes a [`Brief`] too.
     Brief(RequestId),
+    /// A client or node that takes a whole answer.
     Answer(Origin),
     /// An owner that has forwarded a write, and counts its acknowledgements.
     CountsAcks(Origin),
@@ -92,11 +99,21 @@ impl Core {
             return None;
         };
         let needed = nodes.unwrap_or(owners.majority).max(1);
-        let is_usual = request.session.is_none()
-            && u32::from(needed) <= owners.alive.count_ones()
-            && (locality == Locality::Cluster || self.view.as_ref().is_some_and(|view| !view.has_zones()))
-            && self.is_current(request.partition);
-        is_usual.then_some(Plan { owners, needed })
+
+        // A session may have to wait for the partition's clock, and the queue waits only for replies.
+        if request.session.is_some() {
+            return None;
+        }
+        if u32::from(needed) > owners.alive.count_ones() {
+            return None;
+        }
+        // The queue counts owners regardless of their zones.
+        let counts_any_owner =
+            locality == Locality::Cluster || self.view.as_ref().is_some_and(|view| !view.has_zones());
+        if !counts_any_owner || !self.is_current(request.partition) {
+            return None;
+        }
+        Some(Plan { owners, needed })
     }
 
     /// Starts a request on the fast path.
@@ -111,7 +128,9 @@ impl Core {
         plan: Plan,
         mut request: Box<Request>,
     ) -> Result<(), Box<Request>> {
+        // A request with another locality has a plan only if there are no zones.
         request.quorum.locality = Locality::Cluster;
+        // The queue has a slot for every ticket since its oldest request, so one slow request would let it grow.
         if self.queue.is_too_long(Ticket(self.next_ticket)) {
             self.promote_all(turn);
         }
@@ -123,22 +142,29 @@ impl Core {
             return Err(request);
         }
         let coordinates = plan.owners.coordinator() == plan.owners.own || matches!(caller.origin(), Origin::Node(..));
-        let has_dots = || self.partitions.get(request.partition).is_some_and(|it| it.minted() < MAX_RUN_EVENTS / 2);
         match &request.operation {
-            Operation::Write(write) if !write::is_eligible(&request.key, write) => Err(request),
-            Operation::Write(_) if coordinates && has_dots() => {
-                self.write_fast(turn, caller, plan, request);
-                Ok(())
+            Operation::Write(write) if write::is_eligible(&request.key, write) => {
+                if coordinates && self.has_spare_dots(request.partition) {
+                    self.write_fast(turn, caller, plan, request);
+                    Ok(())
+                } else if !coordinates && plan.needed <= SMALL_QUORUM {
+                    self.forward_fast(turn, caller, plan, request);
+                    Ok(())
+                } else {
+                    Err(request)
+                }
             }
-            // More than two nodes are counted by the coordinator.
-            _ if plan.needed > 2 => Err(request),
-            Operation::Write(_) if !coordinates => {
-                self.forward_fast(turn, caller, plan, request);
-                Ok(())
+            Operation::Read(_) if plan.needed <= SMALL_QUORUM => {
+                self.read_fast(turn, caller, coordinates, plan, request)
             }
-            Operation::Read(_) => self.read_fast(turn, (caller, coordinates), plan, request),
             _ => Err(request),
         }
+    }
+
+    /// Returns whether this incarnation is far from the most dots that it may mint in a partition.
+    #[inline]
+    fn has_spare_dots(&self, partition: PartitionId) -> bool {
+        self.partitions.get(partition).is_some_and(|local| local.minted() < MAX_RUN_EVENTS / 2)
     }
 
     /// Starts a request on the fast path if it may take that, and returns it otherwise.
@@ -149,7 +175,10 @@ impl Core {
         request: Request,
     ) -> Option<Request> {
         let Some(plan) = self.plan_fast(&request) else { return Some(request) };
-        self.start_fast(turn, caller, plan, Box::new(request)).err().map(|request| *request)
+        match self.start_fast(turn, caller, plan, Box::new(request)) {
+            Ok(()) => None,
+            Err(request) => Some(*request),
+        }
     }
 
     /// Takes the results of [submitted](crate::Turn::submit) requests that have ended.
@@ -157,88 +186,39 @@ impl Core {
         self.briefs.drain(..)
     }
 
-    /// Handles one reply of a run. `member` is the index of its sender.
+    /// Handles one reply from a bundle. `member` is the index of its sender.
     #[inline]
     pub(in crate::core) fn on_reply(
         &mut self,
         turn: &mut TurnState<'_>,
-        (from, member): (NodeId, Option<MemberIndex>),
+        from: NodeId,
+        member: Option<MemberIndex>,
         ticket: Ticket,
         reply: Reply,
     ) {
-        match (reply, member.filter(|_| self.queue.get(ticket).is_some())) {
-            (Reply::Held(level), Some(member)) => self.count_queued_ack(turn, member, ticket, level),
-            (Reply::Matches, Some(member)) => self.on_queued_match(turn, member, ticket),
-            _ if self.pending_requests.is_empty() => {}
-            (Reply::Held(level), None) => self.on_write_ack(turn, from, ticket, level, None),
-            (Reply::Matches, None) => self.on_fetched(turn, (from, Part::Owner), ticket, None),
+        if let Some(member) = member
+            && self.queue.get(ticket).is_some()
+        {
+            match reply {
+                Reply::Held(level) => self.count_queued_ack(turn, member, ticket, level),
+                Reply::Matches => self.on_queued_match(turn, member, ticket),
+            }
+        } else if !self.pending_requests.is_empty() {
+            // The request may have been promoted, which keeps its ticket.
+            match reply {
+                Reply::Held(level) => self.on_write_ack(turn, from, ticket, level, None),
+                Reply::Matches => self.on_fetched(turn, (from, Part::Owner), ticket, None),
+            }
         }
     }
 
     /// Returns the receipt of the owners that have answered a queued request.
-    fn receipt_of(&self, owners: &Owners, (answered, on_disk): (u16, u16)) -> Receipt {
+    fn receipt_of(&self, owners: &Owners, answered: u16, on_disk: u16) -> Receipt {
         let holder = |position: u8| Holder {
             node: self.bundles.node(owners.member(position)),
             part: Part::Owner,
             medium: if on_disk & 1 << position == 0 { AckLevel::Memory } else { AckLevel::Disk },
         };
         Receipt { holders: (0..16).filter(|position| answered & 1 << position != 0).map(holder).collect() }
-    }
-
-    /// Returns the task of a request that leaves the fast path.
-    fn task_of(&self, caller: Caller, (partition, needed): (PartitionId, u8), timeout_ms: u64) -> Task {
-        let forwarder = match caller {
-            Caller::CountsAcks(Origin::Node(node, ..)) => Some((node, ForwarderRole::CountsAcks)),
-            _ => None,
-        };
-        Task {
-            origin: caller.origin(),
-            partition,
-            required_quorum: QuorumCounts { nodes: needed, ..QuorumCounts::ANY_NODE },
-            timeout_ms,
-            has_session: false,
-            is_in_term: false,
-            compares_states: false,
-            exposure: Exposure::Events,
-            forwarder,
-            placement_digest: self.view.as_ref().map_or(0, |view| view.placement),
-        }
-    }
-
-    /// Makes a queued request an ordinary one.
-    #[inline]
-    pub(in crate::core) fn promote(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        if let Some(queued) = self.queue.take(ticket) {
-            self.promote_taken(turn, ticket, queued);
-        }
-    }
-
-    fn promote_taken(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, queued: Queued) {
-        let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
-        match queued.state {
-            State::Read(..) => self.promote_read(turn, ticket, owners, queued),
-            _ => self.promote_write(turn, ticket, owners, queued),
-        }
-    }
-
-    /// Promotes all queued requests, in their order.
-    pub(in crate::core) fn promote_all(&mut self, turn: &mut TurnState<'_>) {
-        while let Some((ticket, queued)) = self.queue.take_first() {
-            self.promote_taken(turn, ticket, queued);
-        }
-    }
-
-    /// Promotes all queued requests if any is late. Promoting only that one could change the order of reads.
-    pub(in crate::core) fn promote_if_late(&mut self, turn: &mut TurnState<'_>) {
-        let now_ms = turn.now.mono_ms;
-        if self.queue.iter().any(|queued| queued.deadline_ms <= now_ms || queued.started_ms + 2 * TICK_MS <= now_ms) {
-            self.promote_all(turn);
-        }
-    }
-
-    /// Promotes all queued requests and sends all bundles, before their routes change.
-    pub(in crate::core) fn leave_fast_path(&mut self, turn: &mut TurnState<'_>) {
-        self.promote_all(turn);
-        self.bundles.send(turn.out);
     }
 }

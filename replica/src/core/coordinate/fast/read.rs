@@ -71,7 +71,8 @@ impl Core {
     pub(super) fn read_fast(
         &mut self,
         turn: &mut TurnState<'_>,
-        (caller, coordinates): (Caller, bool),
+        caller: Caller,
+        coordinates: bool,
         Plan { owners, needed }: Plan,
         mut request: Box<Request>,
     ) -> Result<(), Box<Request>> {
@@ -101,7 +102,7 @@ impl Core {
             true => started_ms.saturating_add(self.timeout_ms(&request)),
             false => self.set_forwarded_timeout(turn, &mut request),
         };
-        self.bundles.add((owners.member(asked), partition), |bundle, delta| match coordinates {
+        self.bundles.add(owners.member(asked), partition, |bundle, delta| match coordinates {
             true => bundle.add_check((partition, ticket), &request.key, digest),
             false => bundle.add_request(ticket, &request, Some(digest), &mut delta.actors),
         });
@@ -242,7 +243,7 @@ impl Core {
                 continue;
             }
             *asked |= 1 << position;
-            self.bundles.add((member, *partition), |bundle, _| {
+            self.bundles.add(member, *partition, |bundle, _| {
                 bundle.add_check((*partition, ticket), &read.request.key, read.digest);
             });
         }
@@ -264,7 +265,7 @@ impl Core {
             grace_until_ms: None,
             local_result: Some(Box::new(read.result)),
         };
-        let pending = self.task_of(caller, (partition, 1), 0).into_pending(turn, awaited);
+        let pending = self.task_of(caller, partition, 1, 0).into_pending(turn, awaited);
         self.pending_requests.insert(ticket, PendingRequest { deadline_ms, ..pending });
     }
 }

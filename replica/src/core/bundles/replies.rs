@@ -1,0 +1,68 @@
+//! Sends the replies of the fast path: that this node holds a write, or that a read's digest matches.
+
+use crate::core::bundles::{FULL_BYTES, Member, MemberIndex};
+use crate::core::durability::{Deferred, WaitFor};
+use crate::core::{Action, Core, TurnState};
+use crate::id::{NodeId, PartitionId};
+use crate::message::Ticket;
+use crate::pack::bundle::Reply;
+
+impl Core {
+    /// Sends a reply once the partition's last batch is as durable as promised.
+    #[inline]
+    pub(in crate::core) fn reply_when_durable(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        to: MemberIndex,
+        partition: PartitionId,
+        ticket: Ticket,
+        reply: Reply,
+    ) {
+        match self.awaited_batch(WaitFor::Promised(self.last_batch_of(partition))) {
+            Some(seq) => {
+                // A new view may renumber the members before the flush, so the reply names its node.
+                let to = self.bundles.node(to);
+                self.defer(seq, Deferred::Reply { to, partition, ticket, reply });
+            }
+            None => self.reply(turn, to, partition, ticket, reply),
+        }
+    }
+
+    /// Sends a reply that has waited for a flush.
+    pub(in crate::core) fn reply_to_node(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        to: NodeId,
+        partition: PartitionId,
+        ticket: Ticket,
+        reply: Reply,
+    ) {
+        match self.bundles.index_of(to) {
+            Some(member) => self.reply(turn, member, partition, ticket, reply),
+            None => turn.out.push(Action::Send(to, reply.to_message(ticket, partition))),
+        }
+    }
+
+    /// Adds a reply to a member's bundle, or sends it as a message if the member reads no bundles.
+    #[inline]
+    fn reply(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        to: MemberIndex,
+        partition: PartitionId,
+        ticket: Ticket,
+        reply: Reply,
+    ) {
+        let Member { actor, reads_bundles, bundle } = &mut self.bundles.members[usize::from(to)];
+        if !*reads_bundles {
+            return turn.out.push(Action::Send(actor.node, reply.to_message(ticket, partition)));
+        }
+        if bundle.len() == 0 {
+            self.bundles.open.push(to);
+        }
+        bundle.add_reply((partition, ticket), reply);
+        if bundle.len() >= FULL_BYTES {
+            self.bundles.send(turn.out);
+        }
+    }
+}
