@@ -1,0 +1,98 @@
+//! Decides whether a device must rebase, and replaces its replica once the whole document has come.
+//!
+//! [`Ours::onto`] writes the edits again.
+
+use causal::CausalContext;
+
+use crate::hub::content::{Content, Synced};
+use crate::hub::device::Device;
+use crate::hub::device::link::{Link, Rebasing};
+use crate::hub::message::{Change, Up, Version};
+use crate::hub::note::Note;
+use crate::hub::problem::Problem;
+use crate::hub::rebase::Ours;
+use crate::kernel::repair::Findings;
+use crate::{Delta, Patch, State, Storage, SyncError};
+
+impl<C: Synced> Link<C> {
+    /// Asks the node for the whole document.
+    pub(super) fn begin_rebase(&mut self) {
+        self.rebase = Rebasing::Waiting;
+        self.problem = None;
+        self.digest = None;
+        self.outbox.push(Up::Restart.to_bytes());
+    }
+}
+
+impl<T: Storage, C: Content> Device<T, C> {
+    /// Returns whether the device has only initial values of its own, and the document began without them.
+    pub(super) fn has_unwanted_initial(&self, theirs: &Version, link: &Link<C>) -> bool {
+        let Some(initial) = &link.initial else { return false };
+        let began_without = !theirs.is_empty() && !initial.beyond(theirs).is_empty();
+        began_without && self.count_own(self.version()) == 1
+    }
+
+    /// Returns whether merging a patch would leave edits that the node lacks without their anchors.
+    pub(super) fn would_lose_anchors(&self, patch: &Patch<C>) -> bool {
+        let state = self.durable.state();
+        let only_ours = state.context().minus(patch.senders_context());
+        if only_ours.is_empty() || patch.delta.is_named() || state.agrees(patch.delta.touched()).is_err() {
+            return false;
+        }
+        // The trial runs on a copy, because a rebase needs the state that still has the anchors.
+        let mut merged = state.clone();
+        merged.take(&patch.delta);
+        !merged.has_anchors_of(&state.part(&only_ours), &CausalContext::new())
+    }
+
+    /// Returns whether an unsent change has anchors that no node will accept. An insert that follows a move can find its two
+    /// neighbours in the other order there.
+    pub(super) fn has_unsent_without_anchors(&self) -> bool {
+        let state = self.durable.state();
+        for change in self.unsent_changes() {
+            if let Ok(delta) = Delta::<C>::from_own_bytes(&change.delta)
+                && !state.has_anchors_of(delta.touched(), &CausalContext::new())
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the unconfirmed changes that the history still has.
+    fn unsent_changes(&self) -> Vec<&Change> {
+        let recent = &self.durable.unflushed_history().recent;
+        let own = recent.iter().filter(|change| self.is_own(&change.actor));
+        let confirmed_count = own.clone().count().saturating_sub(self.unsent() as usize);
+        own.skip(confirmed_count).collect()
+    }
+
+    /// Takes the node's state, and writes what only this device has on top of it as a new actor.
+    pub(super) fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
+        let actor = self.durable.new_actor().map_err(SyncError::from)?;
+        let (rebased, findings) = if self.has_unwanted_initial(&version, link) {
+            // The initial values are dropped, and the device has no other edit to keep.
+            ((theirs, version.clone()), Findings::default())
+        } else {
+            let ours = Ours {
+                state: self.durable.state(),
+                history: self.durable.unflushed_history(),
+                unsent: self.unsent_changes(),
+                replaced: &[],
+            };
+            ours.onto(theirs, version.clone(), actor)
+        };
+        let note = Note { confirmed: 0, ..self.note.clone() };
+        self.replace(rebased, (actor, note), false).map_err(SyncError::from)?;
+        *self.durable.findings() = findings;
+        self.confirmed = self.count_own(&version);
+
+        // The subscription has started over, so the node will say again what it holds.
+        link.stored = None;
+        link.initial = None;
+        link.is_waiting = false;
+        link.rebase = Rebasing::Done;
+        link.expected = self.version().clone();
+        Ok(())
+    }
+}
