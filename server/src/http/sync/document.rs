@@ -63,25 +63,38 @@ struct Document {
 
 impl Document {
     async fn serve(mut self, mut incoming: Receiver<Received>) {
+        // The first pull answers the message that opened the document.
         let mut must_pull = true;
         loop {
-            if self.room.take_staleness() || must_pull {
-                let pull = self.subscription.pull();
-                self.request(Direction::Pull, pull).await;
-                if let Some(claim) = self.subscription.claim() {
-                    let _permit = self.device.request_permits.acquire().await;
-                    self.device.execute(Direction::Push, &self.key, claim).await;
-                }
+            // The flag is cleared before the pull, so that a change during the pull causes another.
+            let is_stale = self.room.take_staleness();
+            if is_stale || must_pull {
+                self.pull().await;
             }
-            let others = self.room.take_presences().into_iter();
-            self.device
-                .send(self.handle, others.map(|it| Subscription::presence(it.id, &it.user, &it.state.0)).collect())
-                .await;
+            self.send_presences().await;
+            // A message keeps its share of the memory until it has been handled.
             must_pull = tokio::select! {
                 Some((message, _permit, _buffer)) = incoming.recv() => self.receive(&message).await,
                 () = self.room.changed() => false,
             };
         }
+    }
+
+    /// Sends the device all that it lacks.
+    async fn pull(&mut self) {
+        let pull = self.subscription.pull();
+        self.request(Direction::Pull, pull).await;
+        if let Some(claim) = self.subscription.claim() {
+            // The device has not asked for this push, so it gets no answer.
+            let _permit = self.device.request_permits.acquire().await;
+            self.device.execute(Direction::Push, &self.key, claim).await;
+        }
+    }
+
+    async fn send_presences(&mut self) {
+        let others = self.room.take_presences().into_iter();
+        let messages = others.map(|other| Subscription::presence(other.id, &other.user, &other.state.0)).collect();
+        self.device.send(self.handle, messages).await;
     }
 
     /// Acts on a message, and returns whether a pull must follow.
@@ -92,19 +105,15 @@ impl Document {
             }
             Ok(Task::Push(push)) => {
                 self.request(Direction::Push, push).await;
+                // Only a pull confirms the edits.
                 return true;
             }
             Ok(Task::Presence(state)) => {
                 self.room.set_presence(state);
                 return false;
             }
-            // The subscription keeps a proof, and cannot refuse one.
             Ok(Task::None) => {
-                self.memory.grow(DECODED_FACTOR * message.len());
-                if self.device.connection.subject.pools.bytes(Pool::Subscriptions) > 2 * self.device.node.buffer_quota()
-                {
-                    self.device.connection.evicted.notify_one();
-                }
+                self.count_proof(message.len());
                 return false;
             }
             Ok(task) => return task == Task::Pull,
@@ -114,10 +123,23 @@ impl Document {
         false
     }
 
+    /// Counts the memory of a proof that the subscription keeps.
+    fn count_proof(&mut self, message_bytes: usize) {
+        self.memory.grow(DECODED_FACTOR * message_bytes);
+        // It is too late to refuse the proof, so a subject far over its quota loses the connection.
+        let used_bytes = self.device.connection.subject.pools.bytes(Pool::Subscriptions);
+        if used_bytes > 2 * self.device.node.buffer_quota() {
+            self.device.connection.evicted.notify_one();
+        }
+    }
+
+    /// Runs a request on the key's coordinator, and sends the device what follows from the answer.
     async fn request(&mut self, direction: Direction, request: Vec<u8>) {
+        // The permit is held until the messages are queued, so that it also bounds the answers that wait.
         let _permit = self.device.request_permits.acquire().await;
         let answer = self.device.execute(direction, &self.key, request).await;
         let messages = self.subscription.answered(&answer);
+        // Sending may wait for a slow device, and the messages are copies.
         drop(answer);
         self.device.send(self.handle, messages).await;
     }
