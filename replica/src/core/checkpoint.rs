@@ -34,8 +34,17 @@ pub(super) struct Output {
     pub(super) job_edits: Edits,
     /// The length of the log at the last [`Core::take_changes`].
     shown_wal_bytes: usize,
-    /// The partitions that the checkpoint under way has yet to take, the next one last, and the changes so far.
-    checkpoint: Option<(Vec<PartitionId>, Vec<u8>)>,
+    /// The checkpoint under way, until the store has it.
+    checkpoint: Option<Checkpoint>,
+}
+
+/// The progress of a checkpoint.
+#[derive(Debug)]
+struct Checkpoint {
+    /// The partitions that it has yet to take, the next one last.
+    remaining: Vec<PartitionId>,
+    /// The changes so far, in the format of the log.
+    changes: Vec<u8>,
 }
 
 impl Output {
@@ -45,7 +54,9 @@ impl Output {
         if self.uses_wal {
             return has_logged;
         }
-        self.changed_partitions.extend(is_edited.then_some(partition));
+        if is_edited {
+            self.changed_partitions.push(partition);
+        }
         is_edited
     }
 }
@@ -54,6 +65,18 @@ impl Output {
 pub(super) fn take_edits(partition: &mut Partition, table: &mut Table, edits: &mut Edits) {
     partition.take_changes(table, &mut |change| add_edit(edits, change));
     table.forget(partition.id);
+}
+
+/// Returns whether a store has a record in any data table.
+fn has_data(store: &dyn Store) -> Result<bool, StoreError> {
+    let mut has_record = false;
+    for prefix in DATA_TABLES.chunks(1) {
+        store.scan(prefix, prefix, &mut |_, _| {
+            has_record = true;
+            ControlFlow::Break(())
+        })?;
+    }
+    Ok(has_record)
 }
 
 impl Core {
@@ -70,14 +93,8 @@ impl Core {
     pub fn use_wal(&mut self, store: &dyn Store) -> Result<(), StoreError> {
         assert_eq!(self.last_batch, BatchSeq::default(), "nothing is written yet");
         self.output.uses_wal = true;
-        let mut is_empty = true;
-        for table in DATA_TABLES.chunks(1) {
-            store.scan(table, table, &mut |_, _| {
-                is_empty = false;
-                ControlFlow::Break(())
-            })?;
-        }
-        if is_empty {
+        // Above an empty store the table has every record, so a lookup of an absent one need not read the store.
+        if !has_data(store)? {
             self.table.get_mut().assume_empty_store();
         }
         Ok(())
@@ -103,7 +120,9 @@ impl Core {
     #[inline]
     pub fn take_changes(&mut self) -> Changes<'_> {
         let wal = &self.table.get_mut().wal;
-        Changes::new(&wal[std::mem::replace(&mut self.output.shown_wal_bytes, wal.len())..])
+        let start = self.output.shown_wal_bytes;
+        self.output.shown_wal_bytes = wal.len();
+        Changes::new(&wal[start..])
     }
 
     /// Returns the number of the last batch, and the length of the log that the shell has not taken.
@@ -128,8 +147,10 @@ impl Core {
         assert!(self.output.uses_wal && self.output.checkpoint.is_none(), "there is one checkpoint at a time");
         let table = self.table.get_mut();
         table.begin_checkpoint();
+        // The size is an estimate, and writes go on while the checkpoint is collected.
         let changes = Vec::with_capacity(table.dirty_bytes() + table.dirty_bytes() / 4);
-        self.output.checkpoint = Some((self.partitions.iter().map(|it| it.id).collect(), changes));
+        let remaining = self.partitions.iter().map(|partition| partition.id).collect();
+        self.output.checkpoint = Some(Checkpoint { remaining, changes });
     }
 
     /// Adds partitions to the checkpoint, up to about `max_bytes`. One that belongs to a job waits. Returns all changes
@@ -139,15 +160,16 @@ impl Core {
     /// # Panics
     /// If no checkpoint has begun.
     pub fn continue_checkpoint(&mut self, max_bytes: usize) -> Option<Vec<u8>> {
-        let (left, changes) = self.output.checkpoint.as_mut().expect("a checkpoint has begun");
+        let Checkpoint { remaining, changes } = self.output.checkpoint.as_mut().expect("a checkpoint has begun");
         let end = changes.len().saturating_add(max_bytes);
-        while changes.len() < end
-            && let Some(index) = left.iter().rposition(|id| !self.jobs.is_busy(*id))
-            && let Some(partition) = self.partitions.get_mut(left.remove(index))
-        {
+        while changes.len() < end {
+            // A job works on its own copy of its partitions, so they wait until it has ended.
+            let Some(index) = remaining.iter().rposition(|id| !self.jobs.is_busy(*id)) else { break };
+            let id = remaining.remove(index);
+            let Some(partition) = self.partitions.get_mut(id) else { break };
             partition.take_changes(self.table.get_mut(), &mut |change| change.write(changes));
         }
-        left.is_empty().then(|| std::mem::take(changes))
+        if remaining.is_empty() { Some(std::mem::take(changes)) } else { None }
     }
 
     /// Records that the store has the checkpoint, so that its records may be evicted.
@@ -156,7 +178,7 @@ impl Core {
     /// If no checkpoint is complete.
     pub fn end_checkpoint(&mut self) {
         let checkpoint = self.output.checkpoint.take();
-        assert!(checkpoint.is_some_and(|(left, _)| left.is_empty()), "the checkpoint is complete");
+        assert!(checkpoint.is_some_and(|checkpoint| checkpoint.remaining.is_empty()), "the checkpoint is complete");
         self.table.get_mut().end_checkpoint();
     }
 
@@ -164,8 +186,8 @@ impl Core {
     /// cannot hold it up.
     pub(super) fn fork_table(&mut self, ids: &[PartitionId]) -> Table {
         let table = self.table.get_mut();
-        if let Some((left, changes)) = &mut self.output.checkpoint {
-            for id in left.extract_if(.., |id| ids.contains(id)) {
+        if let Some(Checkpoint { remaining, changes }) = &mut self.output.checkpoint {
+            for id in remaining.extract_if(.., |id| ids.contains(id)) {
                 let partition = self.partitions.get_mut(id).expect("a checkpoint lists the core's partitions");
                 partition.take_changes(table, &mut |change| change.write(changes));
             }
@@ -179,8 +201,11 @@ impl Core {
         let mut edits = std::mem::take(&mut self.output.job_edits);
         let table = self.table.get_mut();
         for id in self.output.changed_partitions.drain(..) {
-            self.partitions.get_mut(id).into_iter().for_each(|partition| take_edits(partition, table, &mut edits));
+            if let Some(partition) = self.partitions.get_mut(id) {
+                take_edits(partition, table, &mut edits);
+            }
         }
+        // The batch has every change, so the table's log is discarded.
         table.take_wal(Vec::new());
         Batch { seq: self.last_batch, edits }
     }

@@ -1,9 +1,12 @@
 //! The checkpoint thread, and the policy for asking the workers for checkpoints.
+//!
+//! A [`Pin`] keeps a worker's batches in the log until the engine has their changes. It is taken before the first of
+//! them is logged, set aside when the worker begins a checkpoint, and handed to the thread with that checkpoint.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -28,7 +31,7 @@ pub(super) struct Checkpointer {
     pins: BTreeMap<usize, Pin>,
     /// The first batch that the checkpoint which a worker is collecting covers.
     covered_pins: BTreeMap<usize, Pin>,
-    queue: Sender<(Checkpoint, Option<Pin>)>,
+    queue: Sender<QueuedCheckpoint>,
     /// The number of checkpoints in the queue.
     queued: Arc<AtomicUsize>,
     requests: Arc<AtomicU64>,
@@ -37,37 +40,39 @@ pub(super) struct Checkpointer {
     thread: Option<JoinHandle<()>>,
 }
 
+struct QueuedCheckpoint {
+    checkpoint: Checkpoint,
+    /// The first batch that it covers, if it covers any of a worker.
+    pin: Option<Pin>,
+}
+
 /// The thread holds the records, so they are closed only when it has ended.
 impl Drop for Checkpointer {
     fn drop(&mut self) {
+        // The sender is dropped first, because the thread runs until its queue is closed.
         self.queue = channel().0;
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
 impl Checkpointer {
     /// Starts the thread. Workers begin checkpoints whenever `requests` changes.
     pub(super) fn start(records: Arc<Logged>, requests: Arc<AtomicU64>) -> std::io::Result<Self> {
-        let (queue, checkpoints) = channel::<(Checkpoint, Option<Pin>)>();
+        let (queue, checkpoints) = channel();
         let queued = Arc::<AtomicUsize>::default();
-        let (engine, left) = (Arc::clone(&records), Arc::clone(&queued));
-        let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-            for (Checkpoint { changes, on_stored }, pin) in checkpoints {
-                let started_at = Instant::now();
-                let sorted = Sorted::of_checkpoint(changes.changes());
-                engine.checkpoint(sorted, pin).unwrap_or_else(|why| exit_on_failure(&why));
-                drop(changes);
-                engine.count_checkpoint(started_at.elapsed());
-                left.fetch_sub(1, Ordering::Relaxed);
-                on_stored();
-            }
-        })?;
-        let (pins, covered_pins) = Default::default();
+        let thread = {
+            let records = Arc::clone(&records);
+            let queued = Arc::clone(&queued);
+            let builder = std::thread::Builder::new().name("checkpoint".to_owned());
+            builder.spawn(move || store_checkpoints(&records, checkpoints, &queued))?
+        };
         let now = Instant::now();
         let mut this = Self {
             records,
-            pins,
-            covered_pins,
+            pins: BTreeMap::new(),
+            covered_pins: BTreeMap::new(),
             queue,
             queued,
             requests,
@@ -100,7 +105,10 @@ impl Checkpointer {
 
     /// Records that a worker's next checkpoint covers its batches so far.
     pub(super) fn begin(&mut self, worker: usize) {
-        self.covered_pins.extend(self.pins.remove_entry(&worker));
+        // The worker's next batch takes a new pin, which outlasts this checkpoint.
+        if let Some(pin) = self.pins.remove(&worker) {
+            self.covered_pins.insert(worker, pin);
+        }
     }
 
     /// Queues a worker's checkpoint, all of whose changes are logged.
@@ -110,19 +118,17 @@ impl Checkpointer {
     }
 
     fn enqueue(&self, checkpoint: Checkpoint, pin: Option<Pin>) {
+        // The count rises first, so that the thread cannot take it below zero.
         self.queued.fetch_add(1, Ordering::Relaxed);
         // The thread exits only with the process.
-        let _ = self.queue.send((checkpoint, pin));
+        let _ = self.queue.send(QueuedCheckpoint { checkpoint, pin });
     }
 
     /// Asks for checkpoints if the log is long, and none is under way.
     pub(super) fn limit_log_size(&mut self) {
         let limit = if self.written_at.elapsed() > IDLE_TIME { IDLE_LOG_BYTES } else { MAX_LOG_BYTES };
-        if self.queued.load(Ordering::Relaxed) == 0
-            && self.covered_pins.is_empty()
-            && self.requested_at.elapsed() > REQUEST_INTERVAL
-            && self.records.log_bytes() > limit
-        {
+        let is_under_way = self.queued.load(Ordering::Relaxed) > 0 || !self.covered_pins.is_empty();
+        if !is_under_way && self.requested_at.elapsed() > REQUEST_INTERVAL && self.records.log_bytes() > limit {
             self.request();
         }
     }
@@ -130,8 +136,27 @@ impl Checkpointer {
     fn request(&mut self) {
         self.requested_at = Instant::now();
         self.requests.fetch_add(1, Ordering::Relaxed);
+        // Workers without changes ignore the request. An empty checkpoint still writes the replayed changes and the
+        // node's own, and shortens the log.
         if self.pins.is_empty() {
             self.enqueue(Checkpoint { changes: Frame::default(), on_stored: Box::new(|| {}) }, None);
         }
+    }
+}
+
+/// Runs the checkpoint thread until its queue is closed.
+fn store_checkpoints(records: &Logged, queue: Receiver<QueuedCheckpoint>, queued: &AtomicUsize) {
+    for QueuedCheckpoint { checkpoint, pin } in queue {
+        let Checkpoint { changes, on_stored } = checkpoint;
+        let started_at = Instant::now();
+        let sorted = Sorted::of_checkpoint(changes.changes());
+        if let Err(why) = records.checkpoint(sorted, pin) {
+            exit_on_failure(&why);
+        }
+        // The memory is freed before the worker is told, which may then collect its next checkpoint.
+        drop(changes);
+        records.count_checkpoint(started_at.elapsed());
+        queued.fetch_sub(1, Ordering::Relaxed);
+        on_stored();
     }
 }

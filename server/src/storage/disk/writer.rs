@@ -1,5 +1,7 @@
 //! The disk thread: group commit and periodic syncs.
 
+mod group;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -8,6 +10,7 @@ use std::time::{Duration, Instant};
 use replica::BatchSeq;
 
 use crate::storage::disk::checkpointer::Checkpointer;
+use crate::storage::disk::writer::group::Group;
 use crate::storage::disk::{Durability, Job, OnProgress, OwnEdits, Progress, exit_on_failure};
 use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
@@ -17,9 +20,6 @@ use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The size at which a batch stops taking more jobs.
-const BATCH_BYTES: usize = 32 * 1024 * 1024;
 
 /// The minimum time between batches when no reply waits for the disk, so that edits accumulate.
 const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
@@ -56,7 +56,8 @@ impl Writer {
     pub(super) fn run(mut self, queue: &Receiver<Job>) {
         let mut last_sync = Instant::now();
         loop {
-            match queue.recv_timeout(SYNC_INTERVAL.saturating_sub(last_sync.elapsed())) {
+            let until_sync = SYNC_INTERVAL.saturating_sub(last_sync.elapsed());
+            match queue.recv_timeout(until_sync) {
                 Ok(job) => {
                     let started_at = Instant::now();
                     self.write(job, queue);
@@ -71,65 +72,54 @@ impl Writer {
                 last_sync = Instant::now();
                 self.sync();
             }
-            self.checkpointer.iter_mut().for_each(Checkpointer::limit_log_size);
+            if let Some(checkpointer) = &mut self.checkpointer {
+                checkpointer.limit_log_size();
+            }
         }
     }
 
     /// Writes a job and those queued behind it as one batch. A job of a checkpoint ends the batch.
     fn write(&mut self, first: Job, queue: &Receiver<Job>) {
-        let mut frames = Vec::new();
-        let mut own = BTreeMap::new();
-        let mut waiting = Vec::new();
-        let mut bytes = 0;
-        let mut last_seqs = BTreeMap::<usize, BatchSeq>::new();
-        let mut checkpoint = None;
-        let mut is_sync_requested = false;
-        let mut next = Some(first);
-        while let Some(job) = next {
-            let mut add = |(worker, seq, frame): (usize, BatchSeq, Frame)| {
-                let earlier = last_seqs.insert(worker, seq);
-                debug_assert!(earlier <= Some(seq), "a worker's batches arrive in order");
-                bytes += frame.bytes();
-                frames.push(frame);
-            };
-            match job {
-                Job::Batch { worker, seq, frame } => add((worker, seq, frame)),
-                Job::AtomicBatches(batches) => batches.into_iter().for_each(add),
-                Job::BeginCheckpoint(_) | Job::Checkpoint(..) => checkpoint = Some(job),
-                Job::Sync => is_sync_requested = true,
-                Job::Records { edits, done } => {
-                    own.extend(edits);
-                    waiting.extend(done);
-                }
-            }
-            next = if bytes < BATCH_BYTES && checkpoint.is_none() { queue.try_recv().ok() } else { None };
-        }
-        let is_synced = self.durability == Durability::Always || !waiting.is_empty();
-        if !frames.is_empty() || !own.is_empty() {
+        let group = Group::collect(first, queue);
+        // A caller that waits for the node's own records needs them on disk, whatever the durability.
+        let is_synced = self.durability == Durability::Always || !group.waiting.is_empty();
+        if !group.frames.is_empty() || !group.own_edits.is_empty() {
             let started_at = Instant::now();
             let sync = if is_synced { Sync::Disk } else { Sync::Later };
-            self.commit(&last_seqs, frames, &own, sync).unwrap_or_else(|why| exit_on_failure(&why));
+            if let Err(why) = self.commit(&group.last_seqs, group.frames, &group.own_edits, sync) {
+                exit_on_failure(&why);
+            }
             if is_synced {
                 self.syncs.note(started_at.elapsed());
             }
         }
-        self.has_unsynced_records |= !is_synced && !own.is_empty();
-        last_seqs.into_iter().for_each(|(worker, seq)| self.report(worker, seq));
-        if is_sync_requested {
+
+        // These precede the requested sync, which does nothing unless something is recorded as unsynced.
+        if !is_synced && !group.own_edits.is_empty() {
+            self.has_unsynced_records = true;
+        }
+        for (worker, seq) in group.last_seqs {
+            self.report(worker, seq);
+        }
+        if group.is_sync_requested {
             self.sync();
         }
-        for done in waiting {
+        for done in group.waiting {
             // The caller may be gone.
             let _ = done.send(());
         }
+
         // The checkpoint follows the commit, which has the last frames before it.
-        match (checkpoint, &mut self.checkpointer) {
+        match (group.checkpoint_job, &mut self.checkpointer) {
             (Some(Job::BeginCheckpoint(worker)), Some(checkpointer)) => checkpointer.begin(worker),
-            (Some(Job::Checkpoint(worker, it)), Some(checkpointer)) => checkpointer.checkpoint(worker, it),
-            (checkpoint, _) => debug_assert!(checkpoint.is_none(), "only a node with a log makes checkpoints"),
+            (Some(Job::Checkpoint(worker, checkpoint)), Some(checkpointer)) => {
+                checkpointer.checkpoint(worker, checkpoint);
+            }
+            (job, _) => debug_assert!(job.is_none(), "only a node with a log makes checkpoints"),
         }
     }
 
+    /// Appends a batch to the log. Without a log it goes straight to the engine.
     fn commit(
         &mut self,
         last_seqs: &BTreeMap<usize, BatchSeq>,
@@ -141,13 +131,22 @@ impl Writer {
         if let Some(checkpointer) = &mut self.checkpointer {
             return checkpointer.append(last_seqs.keys().copied(), frames, &mut own, sync);
         }
+        // An engine takes the keys of a write in order, each once.
         let mut changes = Generation::default();
-        frames.iter().flat_map(|frame| frame.changes().iter()).for_each(|change| changes.apply(change));
-        own.for_each(|edit| changes.put(edit));
+        for frame in &frames {
+            for change in frame.changes().iter() {
+                changes.apply(change);
+            }
+        }
+        for edit in own {
+            changes.put(edit);
+        }
+        // The purge comes first, or it would take records that were written after the removal of their prefix.
         purge(changes.removed_prefixes().iter().map(Vec::as_slice), self.records.as_ref(), PURGE_CHUNK_BYTES)?;
         self.records.write(&mut changes.edits(), sync)
     }
 
+    /// Tells a worker that its batches up to this one are written.
     fn report(&mut self, worker: usize, seq: BatchSeq) {
         let is_synced_later = match self.durability {
             Durability::Always => false,
@@ -156,17 +155,22 @@ impl Writer {
         };
         if is_synced_later {
             self.unsynced.insert(worker, seq);
+            (self.on_progress)(worker, Progress::Readable(seq));
+        } else {
+            (self.on_progress)(worker, Progress::Flushed(seq));
         }
-        (self.on_progress)(worker, if is_synced_later { Progress::Readable(seq) } else { Progress::Flushed(seq) });
     }
 
+    /// Syncs what is unsynced, and only then reports it as flushed.
     fn sync(&mut self) {
         let has_records = std::mem::take(&mut self.has_unsynced_records);
         if self.unsynced.is_empty() && !has_records {
             return;
         }
         let started_at = Instant::now();
-        self.records.sync().unwrap_or_else(|why| exit_on_failure(&why));
+        if let Err(why) = self.records.sync() {
+            exit_on_failure(&why);
+        }
         self.syncs.note(started_at.elapsed());
         for (worker, seq) in std::mem::take(&mut self.unsynced) {
             (self.on_progress)(worker, Progress::Flushed(seq));

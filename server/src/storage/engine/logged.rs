@@ -7,9 +7,10 @@
 //! Workers checkpoint independently, so the engine may be ahead of the number that it records. That is harmless, because
 //! the log is synced before each checkpoint, and replaying a change sets a record to a value regardless of the engine's.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
+mod layers;
+
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use replica::Replay;
@@ -20,11 +21,12 @@ use crate::storage::engine::checkpoint::{CHUNK_BYTES, Sorted, write_all_but_last
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::log::{Log, Pin, delete_before};
+use crate::storage::engine::logged::layers::{Layers, Recent};
 use crate::storage::engine::long_keys::LongKeys;
 use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::store::EngineStore;
-use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, scan_span};
-use crate::storage::generation::{self, Direction, Generation, Span};
+use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord};
+use crate::storage::generation::{Direction, Generation};
 
 /// The size of the log at which a checkpoint is due. A start reads this much.
 pub(crate) const MAX_LOG_BYTES: u64 = 128 * 1024 * 1024;
@@ -44,8 +46,8 @@ pub(crate) struct Logged {
     /// `checked`, for keys of any length.
     tables: Arc<dyn Engine>,
     log: Mutex<Log>,
-    /// The changes that were replayed or came through [`Engine::write`]: the latest, and those being checkpointed.
-    recent: RwLock<[Arc<Generation>; 2]>,
+    /// The changes that were replayed or came through [`Engine::write`].
+    recent: RwLock<Recent>,
     /// Held during a checkpoint. It is true from its start until it has succeeded.
     is_checkpoint_unfinished: Mutex<bool>,
     /// A copy that can be read while the log waits for the disk.
@@ -68,10 +70,12 @@ impl Logged {
             checked,
             stats: Mutex::new(LogStats { bytes: log.bytes(), ..LogStats::default() }),
             log: Mutex::new(log),
-            recent: RwLock::new([Arc::new(changes.records), Arc::default()]),
+            recent: RwLock::new(Recent { latest: Arc::new(changes.records), frozen: Arc::default() }),
             is_checkpoint_unfinished: Mutex::new(false),
         };
-        this.finish_replay(changes.replay).map(|()| this)
+        // This comes last, because it reads the clocks through the replayed changes.
+        this.finish_replay(changes.replay)?;
+        Ok(this)
     }
 
     /// Adds the clocks that the events of a replayed log have advanced. All its other changes must be readable.
@@ -79,14 +83,15 @@ impl Logged {
     /// # Errors
     /// As [`Engine::get`].
     pub(super) fn finish_replay(&self, replay: Replay) -> Result<(), EngineError> {
-        let clocks =
-            replay.finish(&EngineStore::new(self as &dyn Engine)).map_err(|why| match self.has_met_damage() {
-                true => EngineError::Damaged(why.0),
-                false => EngineError::Failed(why.0),
-            })?;
-        self.change_recent(|[latest, _]| {
-            clocks.iter().for_each(|(key, it)| Arc::make_mut(latest).put((key, Some(it))))
-        });
+        let clocks = match replay.finish(&EngineStore::new(self as &dyn Engine)) {
+            Ok(clocks) => clocks,
+            Err(why) if self.has_met_damage() => return Err(EngineError::Damaged(why.0)),
+            Err(why) => return Err(EngineError::Failed(why.0)),
+        };
+        let mut recent = self.recent_mut();
+        for (key, clock) in &clocks {
+            Arc::make_mut(&mut recent.latest).put((key, Some(clock)));
+        }
         Ok(())
     }
 
@@ -99,8 +104,12 @@ impl Logged {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change_recent<T>(&self, change: impl FnOnce(&mut [Arc<Generation>; 2]) -> T) -> T {
-        change(&mut self.recent.write().unwrap_or_else(PoisonError::into_inner))
+    fn recent(&self) -> RwLockReadGuard<'_, Recent> {
+        self.recent.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn recent_mut(&self) -> RwLockWriteGuard<'_, Recent> {
+        self.recent.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn engine_error(&self, error: std::io::Error) -> EngineError {
@@ -122,9 +131,12 @@ impl Logged {
 
     /// Counts a finished checkpoint.
     pub(crate) fn count_checkpoint(&self, took: Duration) {
+        // The log is read first, because `append` locks the stats while it holds the log.
         let bytes = self.log_bytes();
         let mut stats = self.lock_stats();
-        *stats = LogStats { bytes, checkpoints: stats.checkpoints + 1, checkpoint_time: stats.checkpoint_time + took };
+        stats.bytes = bytes;
+        stats.checkpoints += 1;
+        stats.checkpoint_time += took;
     }
 
     /// Keeps the batches from the next one on in the log.
@@ -141,10 +153,13 @@ impl Logged {
         let edits: Vec<_> = edits.collect();
         if !edits.is_empty() {
             let mut frame = Frame::default();
-            edits.iter().for_each(|(key, value)| frame.push(Change::edit(key, *value)));
+            for (key, value) in &edits {
+                frame.push(Change::edit(key, *value));
+            }
             frames.push(frame);
         }
         let mut log = self.log();
+        // The ledger is marked first, so that a release that cannot replay a worker's frames never opens a log with any.
         if has_frames {
             log.set_has_events(true).map_err(|error| self.engine_error(error))?;
         }
@@ -152,10 +167,11 @@ impl Logged {
         self.lock_stats().bytes = log.bytes();
         // The log stays locked, so that no checkpoint covers the batch before its edits are among the recent changes.
         if !edits.is_empty() {
-            self.change_recent(|[latest, _]| {
-                let latest = Arc::make_mut(latest);
-                edits.into_iter().for_each(|edit| latest.put(edit));
-            });
+            let mut recent = self.recent_mut();
+            let latest = Arc::make_mut(&mut recent.latest);
+            for edit in edits {
+                latest.put(edit);
+            }
         }
         Ok(())
     }
@@ -168,29 +184,34 @@ impl Logged {
     pub(crate) fn checkpoint(&self, changes: Sorted<'_>, pin: Option<Pin>) -> Result<(), EngineError> {
         let mut is_unfinished = self.is_checkpoint_unfinished.lock().unwrap_or_else(PoisonError::into_inner);
         // A failed checkpoint has dropped its pin, so another would cover changes that only the log holds.
-        if std::mem::replace(&mut *is_unfinished, true) {
+        if *is_unfinished {
             return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
         }
+        *is_unfinished = true;
+
         // The pin goes only under this lock, or another checkpoint could cover the changes without writing them. It
         // goes before the unpinned number is read, so that this one does cover it.
         drop(pin);
         let (covered, recent) = self.begin_checkpoint()?;
+
         // The recent changes come first: those that were replayed are older than the worker's.
         let mut last = write_all_but_last(Sorted::of_generation(&recent), self.tables.as_ref())?;
         if !changes.is_empty() {
-            // The purge must find these records.
+            // The worker's changes begin with the purge of their removed prefixes, which must find these records.
             if !last.is_empty() {
                 self.tables.write(&mut last.drain(..), Sync::Disk)?;
             }
             last = write_all_but_last(changes, self.tables.as_ref())?;
         }
+
         // The number is stored atomically with the next write. With any but the last, a crash would leave it claiming
         // changes that the engine lacks.
         self.checked.set_checkpointed(covered);
         self.tables.write(&mut last.into_iter(), Sync::Disk)?;
         *is_unfinished = false;
+
         // Readers need the frozen changes until the engine has them. Kept longer, they would hide the worker's.
-        self.change_recent(|[_, frozen]| *frozen = Arc::default());
+        self.recent_mut().frozen = Arc::default();
         // Segments go only once the number is on disk, or a replay would need them. The log forgets them first,
         // because the scrub takes a listed segment without a file for damage.
         let first = self.log().release(covered);
@@ -204,7 +225,10 @@ impl Logged {
     pub(crate) fn close(&self) -> Result<(), EngineError> {
         self.flush()?;
         let log = self.log();
-        if log.bytes() == 0 { log.set_has_events(false).map_err(|error| self.engine_error(error)) } else { Ok(()) }
+        if log.bytes() == 0 {
+            log.set_has_events(false).map_err(|error| self.engine_error(error))?;
+        }
+        Ok(())
     }
 
     /// Freezes the recent changes, and returns them with the number of the last batch that the checkpoint covers.
@@ -215,66 +239,30 @@ impl Logged {
         // the segment, so that it can be deleted.
         log.start_segment().map_err(|error| self.engine_error(error))?;
         // Later changes go into a new generation, which the end of the checkpoint does not clear.
-        let frozen = self.change_recent(|[latest, frozen]| {
-            *frozen = std::mem::take(latest);
-            Arc::clone(frozen)
-        });
+        let frozen = self.recent_mut().freeze();
         // A pinned batch has changes that only the log and a worker's memory hold.
         Ok((log.last_unpinned(), frozen))
     }
 
     fn layers(&self) -> Layers {
-        Layers {
-            recent: self.recent.read().unwrap_or_else(PoisonError::into_inner).clone(),
-            tables: Arc::clone(&self.tables),
-        }
-    }
-}
-
-/// The recent changes at one instant, above the engine.
-struct Layers {
-    recent: [Arc<Generation>; 2],
-    tables: Arc<dyn Engine>,
-}
-
-impl Reads for Layers {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        match self.recent.iter().find_map(|generation| generation.get(key)) {
-            Some(known) => Ok(known.map(<[u8]>::to_vec)),
-            None => self.tables.get(key),
-        }
-    }
-
-    fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let after = |key: &[u8]| [key, &[0]].concat();
-        let from = match range.0 {
-            Included(from) => from.to_vec(),
-            Excluded(from) => after(from),
-            Unbounded => Vec::new(),
-        };
-        let end = match range.1 {
-            Included(end) => Some(after(end)),
-            Excluded(end) => Some(end.to_vec()),
-            Unbounded => None,
-        };
-        let [latest, frozen] = &self.recent;
-        let below = |span: Span<'_>, visit: &mut VisitRecord<'_>| scan_span(&*self.tables, span, direction, visit);
-        generation::scan(&[latest, frozen], (&from, end.as_deref()), direction, &below, visit)
+        Layers { recent: self.recent().clone(), tables: Arc::clone(&self.tables) }
     }
 }
 
 impl Engine for Logged {
     fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
         // Under the lock, so that no checkpoint ends in between.
-        let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
-        Ok(Box::new(ReadOnly(Layers { recent: recent.clone(), tables: self.tables.snapshot()?.into() })))
+        let recent = self.recent();
+        let layers = Layers { recent: recent.clone(), tables: self.tables.snapshot()?.into() };
+        Ok(Box::new(ReadOnly(layers)))
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = recent.iter().find_map(|generation| generation.get(key)) {
+        let recent = self.recent();
+        if let Some(known) = recent.get(key) {
             return Ok(known.map(<[u8]>::to_vec));
         }
+        // The engine may wait for the disk, which must not hold up writers.
         drop(recent);
         self.tables.get(key)
     }
@@ -289,7 +277,9 @@ impl Engine for Logged {
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
         self.append(Vec::new(), edits, sync)?;
-        let is_due = self.change_recent(|[latest, _]| latest.bytes()) > CHUNK_BYTES || self.log_bytes() > MAX_LOG_BYTES;
+        // This lock is released before the log is locked, because `append` takes them in the other order.
+        let recent_bytes = self.recent_mut().latest.bytes();
+        let is_due = recent_bytes > CHUNK_BYTES || self.log_bytes() > MAX_LOG_BYTES;
         if is_due { self.flush() } else { Ok(()) }
     }
 
@@ -323,7 +313,8 @@ impl Engine for Logged {
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        self.flush().and_then(|()| self.tables.compact())
+        self.flush()?;
+        self.tables.compact()
     }
 
     fn flush(&self) -> Result<(), EngineError> {
