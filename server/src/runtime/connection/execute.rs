@@ -1,0 +1,217 @@
+//! Executes the commands in a connection's input. Each either ends at once, or goes on as an [`InFlight`].
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use smallvec::SmallVec;
+
+use crate::command::dispatch;
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
+use crate::request::session::Session;
+use crate::request::short::Short;
+use crate::resp::{Reply, Scan};
+use crate::runtime::connection::{Connection, HeldReply, Unfinished, access_of};
+use crate::runtime::held_writes::HeldWrite;
+use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
+use crate::telemetry::latency::Family;
+
+/// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
+const TURN_TIME: Duration = Duration::from_millis(1);
+const COMMANDS_PER_CLOCK_READING: usize = 8;
+/// A shorter wait is not deducted from a command's timeout.
+const MIN_DEDUCTED_WAIT: Duration = Duration::from_millis(10);
+const KNOWN_SCRIPTS: usize = 64;
+
+impl Connection {
+    /// Executes received commands, until none is left or the turn is over.
+    pub(super) fn run_commands(&mut self) {
+        // If its own replies woke it, it would run again before the other connections.
+        self.outbox.waker.take();
+        self.outbox.closes_on_no_quorum.set(self.node.config.close_on_noquorum.get() > 0);
+        let began = Instant::now();
+        self.outbox.ended_at.set(Some(began));
+        let ends_at = began + TURN_TIME;
+        let late_from = self.arrived_at.map(|arrived_at| arrived_at + MIN_DEDUCTED_WAIT);
+        while self.session.now < ends_at && self.can_start() {
+            match self.scanner.scan(&self.input[self.consumed..]) {
+                Ok(Scan::Incomplete { .. }) => break,
+                Ok(Scan::Command { len }) => {
+                    if self.must_delay(len) || self.must_wait_for_earlier(len) {
+                        break;
+                    }
+                    self.execute(len, late_from);
+                    self.consumed += len;
+                }
+                Err(error) => {
+                    // After a protocol error, the start of the next command is unknown.
+                    let slot = self.outbox.open_slot();
+                    self.outbox.fill(slot, self.session.protocol, &[Reply::from(error)]);
+                    self.is_closing = true;
+                }
+            }
+        }
+        self.worker.settle();
+        self.worker.send_shorts();
+        self.has_executed = true;
+    }
+
+    /// Executes the command of `len` bytes that was just scanned. From `late_from` on, its wait is deducted from its timeout.
+    fn execute(&mut self, len: usize, late_from: Option<Instant>) {
+        let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
+        if arguments.is_empty() {
+            return;
+        }
+        // A command starts when the last one ended, which saves a reading of the clock.
+        let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
+        self.session.now = at;
+        self.is_delayed.set(false);
+        self.session.replies.begin();
+        self.session.delay = match late_from {
+            Some(from) if at >= from => Some((at - from + MIN_DEDUCTED_WAIT, self.worker.crowd().expected())),
+            _ => None,
+        };
+        // The direct route would overtake any command in flight.
+        let is_first = self.outbox.in_flight() == 0;
+        self.direct.is_first.set(is_first);
+        // `EXEC` takes the transaction, on which its order depends.
+        let decides_early = is_first && self.session.transaction.is_some() && !self.node.is_standalone();
+        if decides_early {
+            self.decide_order(&arguments, len);
+        }
+
+        // The handler runs here. On the direct route, it has read or written its keys when it returns.
+        let step = dispatch::begin(&arguments, &mut self.session, &self.node);
+        let effect = self.direct.take_effect();
+        let is_heard = self.session.replies.end();
+        self.is_closing = self.session.closing;
+
+        // HELLO is answered in the protocol it has chosen.
+        let Session { protocol, family, stats_index, .. } = self.session;
+        match step {
+            // The command has ended and no reply is ahead of it, so it needs no slot. A large reply takes one to be
+            // encoded on another thread, unless it must be held for a flush.
+            Step::Reply(reply)
+                if is_first && self.session.continuation.is_none() && (effect.awaits_flush || !is_large(&reply)) =>
+            {
+                // The reply to a write was checked before the write committed.
+                let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
+                let what = || slow_log_text(&arguments);
+                let ended_at = Instant::now();
+                let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(at) };
+                ended.record(what, &reply, &self.session.client, &self.node);
+                self.outbox.ended_at.set(Some(ended_at));
+                if is_heard {
+                    let place = self.outbox.append(protocol, &reply[0]);
+                    if effect.awaits_flush {
+                        self.held_replies.push(HeldReply { place, protocol, has_written: effect.has_written });
+                    }
+                }
+            }
+            // The reply comes later, or waits behind others.
+            step => {
+                if is_first && !decides_early {
+                    self.decide_order(&arguments, len);
+                }
+                let in_flight =
+                    InFlight { family, stats_index, is_heard, ..self.open_in_flight(at, slow_log_text(&arguments)) };
+                if !matches!(step, Step::Short(..))
+                    && let Some(script) = self.new_script(&arguments)
+                {
+                    self.known_scripts.insert(0, script);
+                    self.known_scripts.truncate(KNOWN_SCRIPTS);
+                }
+                // Starting such a read or write takes about a microsecond, so several share one reading of the clock.
+                let is_quick = matches!(step, Step::Short(_, Short::Value(..) | Short::Write(..)));
+                if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
+                    self.outbox.ended_at.set(Some(at));
+                }
+                self.start(step, in_flight);
+            }
+        }
+        // The command may have changed whether the client is authenticated.
+        self.scanner.set_access(access_of(&self.session));
+    }
+
+    /// Continues a command that has not ended at once.
+    fn start(&mut self, step: Step, mut in_flight: InFlight) {
+        let mut step = self.session.deduct_delay(step);
+        if let Some(rest) = self.session.continuation.take() {
+            let reply = Rc::new(Cell::new(None));
+            // The client gets the reply of the rest, and not that of the first part.
+            let is_heard = std::mem::take(&mut in_flight.is_heard);
+            self.unfinished = Some(Unfinished { rest, reply: Rc::clone(&reply), is_heard });
+            step = step.map_reply(move |so_far| {
+                reply.set(Some(so_far));
+                Reply::Null
+            });
+        }
+        if let Some(partition) = self.held_in.take() {
+            self.outbox.held_writes.add(HeldWrite {
+                partition,
+                step,
+                in_flight,
+                node: Arc::clone(&self.node),
+                worker: self.worker.clone(),
+            });
+            self.outbox.release_held_writes();
+            return;
+        }
+        in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
+        self.worker.settle();
+    }
+
+    /// Runs the rest of the last command, whose first part has ended.
+    pub(super) fn finish(&mut self) {
+        let Some(Unfinished { rest, reply, is_heard }) = self.unfinished.take() else { return };
+        let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
+        self.direct.is_first.set(self.outbox.in_flight() == 0);
+        let step = rest(reply, &mut self.session, &self.node);
+        let in_flight = InFlight { is_heard, ..self.open_in_flight(Instant::now(), SmallVec::from_slice(b"EXEC")) };
+        in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
+        self.worker.settle();
+        self.has_executed = true;
+    }
+
+    /// Opens the reply slot of a command.
+    #[inline]
+    fn open_in_flight(&self, at: Instant, what: SmallVec<[u8; 48]>) -> InFlight {
+        InFlight {
+            outbox: Rc::clone(&self.outbox),
+            slot: self.outbox.open_slot(),
+            protocol: self.session.protocol,
+            at,
+            now: at,
+            family: Family::NONE,
+            stats_index: None,
+            what,
+            client: Arc::clone(&self.session.client),
+            turn: self.worker.crowd().enter(),
+            seen: self.session.seen.clone(),
+            is_heard: true,
+        }
+    }
+}
+
+/// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
+#[inline]
+fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
+    let name = arguments.get(0);
+    let first = arguments.get(1);
+    let mut text = [b' '; 48];
+    let mut len = name.len().min(16);
+    text[..len].copy_from_slice(&name[..len]);
+    let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
+    if arguments.len() > 1 && !is_secret {
+        let shown = &first[..first.len().min(31)];
+        text[len + 1..][..shown.len()].copy_from_slice(shown);
+        len += 1 + shown.len();
+        if shown.len() < first.len() {
+            text[len - 2..len].copy_from_slice(b"..");
+        }
+    }
+    SmallVec::from_buf_and_len(text, len)
+}
