@@ -1,11 +1,14 @@
 //! Dispatch: checks a command, and starts its handler.
+//!
+//! A command passes `begin`, `run_inner`, `start` and `run_handler`, in this order. The result is a `Step`: its reply, or
+//! the work that must come first.
+
+mod properties;
 
 use std::sync::{Arc, Once};
 
-use replica::Keys;
-use replica::{Operation, Read};
+use replica::{ByteString, Keys, Operation, Read};
 
-use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
 use crate::command::data::{blocking, stores};
 use crate::command::dot::modes;
@@ -17,8 +20,8 @@ use crate::command::requests::{
     RequestOptions, call_across, call_resolved, forward_read, read_call, request, stored_names,
 };
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
-use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects};
+use crate::command::spec::registry::{self, Reentry, resolve};
+use crate::command::spec::{Command, Handler, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects};
 use crate::command::{authorize, direct, holding, one_state, procedures, table, transactions};
 use crate::node::Node;
 use crate::node::slot_moves::Pass;
@@ -30,6 +33,12 @@ use crate::request::session::{Mode, Session};
 use crate::request::via::Via;
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
+
+pub(crate) use properties::{
+    SimpleCommand, keys_of, keys_of_one_request, may_add_data, may_cross_slots, only_partition, simple_command,
+    written_keys,
+};
+pub use properties::{ends_with_client, is_held_up, is_in_turn};
 
 /// Fills the command registry and the ACL catalog. A node does this when it starts; later calls have no effect.
 pub(crate) fn install() {
@@ -85,30 +94,22 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
         return Reply::error("ERR HTTP request on the RESP port, possibly from a web page: closing the connection")
             .into();
     }
-    let checked = check(arguments, session, node);
-    if checked.is_err()
-        && let Some(command) = registry::find(arguments.get(0))
-    {
-        node.stats.calls.reject(command.stats_index_for(arguments));
-    }
-    let command = match checked {
+    let command = match check(arguments, session, node) {
         Ok(command) => command,
-        Err(refused) if arguments.is(0, "EXEC") => return transactions::abort_exec(&refused, session).into(),
-        Err(refused) => {
-            session.transaction.iter_mut().for_each(|transaction| transaction.is_broken = true);
-            return refused.into();
-        }
+        Err(refused) => return reject(refused, arguments, session, node),
     };
+
     session.client.begin(command.name, session.now);
     session.family = command.family;
     if node.tracks_access() && session.touches_keys && !command.has(Flags::NO_TOUCH) {
         node.touch(command.keys_in(arguments).unwrap_or_default());
     }
-    let wraps_exec = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
-    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !wraps_exec() {
+    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !wraps_exec(arguments) {
         return transactions::queue(command, arguments, session).into();
     }
+
     session.stats_index = Some(command.stats_index_for(arguments));
+    // The common case: no mode and no tracking wraps the command.
     if session.mode == Mode::Off && session.tracking.is_none() {
         return start(command, arguments, session, node);
     }
@@ -123,6 +124,28 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     }
 }
 
+/// Counts a command that has failed its checks, and returns its reply.
+fn reject(refused: Reply, arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Step {
+    if let Some(command) = registry::find(arguments.get(0)) {
+        node.stats.calls.reject(command.stats_index_for(arguments));
+    }
+    if arguments.is(0, "EXEC") {
+        return transactions::abort_exec(&refused, session).into();
+    }
+    // A transaction must not run without one of its commands.
+    if let Some(transaction) = &mut session.transaction {
+        transaction.is_broken = true;
+    }
+    refused.into()
+}
+
+/// Returns whether the command is a `DOT.WITH` around `EXEC`.
+#[inline]
+fn wraps_exec(arguments: &Arguments<'_>) -> bool {
+    options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"))
+}
+
+/// Finds a command, and checks that this session may run it now.
 fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'static Command, Reply> {
     let command = resolve(arguments)?;
     if !session.is_authenticated && !command.has(Flags::NO_AUTH) {
@@ -140,21 +163,55 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
             command.name.to_ascii_lowercase()
         )));
     }
-    let queued = || session.transaction.as_ref().filter(|_| command.name == "EXEC");
-    let adds_data =
-        |_: &Reply| command.denies_oom(arguments) || queued().is_some_and(|it| effects::any_adds_data(&it.commands));
-    node.out_of_memory().filter(adds_data).map_or(Ok(command), Err)
+    if let Some(refused) = node.out_of_memory()
+        && adds_data(command, arguments, session)
+    {
+        return Err(refused);
+    }
+    Ok(command)
 }
 
+/// Returns whether a command adds data, itself or through the transaction that it executes.
+fn adds_data(command: &Command, arguments: &Arguments<'_>, session: &Session) -> bool {
+    if command.denies_oom(arguments) {
+        return true;
+    }
+    let Some(transaction) = &session.transaction else { return false };
+    command.name == "EXEC" && effects::any_adds_data(&transaction.commands)
+}
+
+/// Starts a command that has passed its checks.
 pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     debug_assert!(resolve(arguments).is_ok(), "a handler gets only known subcommands and valid arities");
     if arguments.len() == 2 && arguments.is(1, "HELP") && !command.subcommands.is_empty() {
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
     }
-    let run = |session: &mut Session| match command.handler {
-        Handler::OnKeys(run) => run(arguments, Via::Session(session), node),
+    if command.has(Flags::BLOCKING) {
+        let mut step = run_handler(command, arguments, session, node);
+        if has_several_keys(command) {
+            step = one_state::join_step(step, node);
+        }
+        return authorize::while_allowed(step, arguments, session, node);
+    }
+    // A call, or a command with at most one key, has no requests to join.
+    if matches!(command.handler, Handler::OnCoordinator(_)) || !has_several_keys(command) {
+        return run_handler(command, arguments, session, node);
+    }
+    // The command could send a request for each key. It is made atomic where its keys allow that.
+    if let Some(step) = as_one_call(command, arguments, session, node) {
+        return step;
+    }
+    let step = run_handler(command, arguments, session, node);
+    let step = stores::in_one_step(step, command, arguments, session, node);
+    one_state::join_step(step, node)
+}
 
+/// Calls a command's handler, or sends the command to where that runs.
+#[inline]
+fn run_handler(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    match command.handler {
+        Handler::OnKeys(run) => run(arguments, Via::Session(session), node),
         Handler::OnConnection(run) => run(arguments, session, node),
         Handler::OnCoordinator(_) => {
             if session.has_found_key_empty
@@ -168,20 +225,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
             let (position, ..) = command.keys.fixed();
             forward_read(arguments.get(position as usize), arguments, session, node)
         }
-    };
-    if command.has(Flags::BLOCKING) {
-        let step = run(session);
-        let step = if has_several_keys(command) { one_state::join_step(step, node) } else { step };
-        return authorize::while_allowed(step, arguments, session, node);
     }
-    if matches!(command.handler, Handler::OnCoordinator(_)) || !has_several_keys(command) {
-        return run(session);
-    }
-    // The command could send a request for each key. It is made atomic where its keys allow that.
-    if let Some(step) = as_one_call(command, arguments, session, node) {
-        return step;
-    }
-    one_state::join_step(stores::in_one_step(run(session), command, arguments, session, node), node)
 }
 
 /// Returns whether a command can have keys in several slots.
@@ -211,8 +255,11 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     if !is_cross_slot && !is_one_round && !is_read {
         return None;
     }
-    if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
-        return Some(refused.into());
+
+    for key in &keys {
+        if let Err(refused) = check_name(node, key) {
+            return Some(refused.into());
+        }
     }
     if !are_together {
         node.note_cross_slot(&keys);
@@ -223,135 +270,30 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     if let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work) {
         return Some(reply.into());
     }
-    let call = || match session.user.is_unrestricted() {
-        true => encode_command(arguments),
-        false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
-    };
-    if !is_cross_slot && !is_one_round {
-        // A later command must not pass between its rounds.
-        return Some(read_call(vec![request(session, node, keys[0], Operation::Read(Read::Call(call())))]));
+
+    if is_cross_slot {
+        let names = stored_names(&keys, session.database);
+        let call = encode_call(arguments, session);
+        return Some(call_across(&names, call, may_write, &RequestOptions::of(session), node));
     }
-    let names = || stored_names(&keys, session.database);
-    is_cross_slot.then(|| call_across(&names(), call(), may_write, &RequestOptions::of(session), node))
+    if is_one_round {
+        return None;
+    }
+    // A read of several rounds travels as one call, so that a later command cannot pass between them.
+    let read = Operation::Read(Read::Call(encode_call(arguments, session)));
+    Some(read_call(vec![request(session, node, keys[0], read)]))
+}
+
+/// Encodes a command as a call that has the permissions of the session's user.
+fn encode_call(arguments: &Arguments<'_>, session: &Session) -> ByteString {
+    if session.user.is_unrestricted() {
+        encode_command(arguments)
+    } else {
+        Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode()
+    }
 }
 
 /// Detects an HTTP request. A web page can make a browser send one to any port, and its body must not run as commands.
 fn is_http(name: &[u8]) -> bool {
     name.len() <= 5 && (name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
-}
-
-/// The properties that decide whether a command may start while others are in flight.
-#[derive(Clone, Copy)]
-pub(crate) struct SimpleCommand {
-    pub(crate) writes: bool,
-    pub(crate) is_in_turn: bool,
-}
-
-/// Describes a command, unless it is unknown or runs others: a script or a `DOT.WITH`.
-#[inline]
-pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand> {
-    let command =
-        registry::find(arguments.get(0)).filter(|it| !matches!(it.keys, KeySpec::Inner | KeySpec::Scripted))?;
-    Some(SimpleCommand {
-        writes: command.has(Flags::WRITE),
-        is_in_turn: command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) && !is_one_stream_read(command, arguments),
-    })
-}
-
-/// Returns the partition of a command that has one key in a cluster, and is neither queued nor blocking.
-pub(crate) fn only_partition(
-    arguments: &Arguments<'_>,
-    session: &Session,
-    node: &Node,
-) -> Option<replica::PartitionId> {
-    let command = registry::find(arguments.get(0))?;
-    let has_one_key =
-        command.keys == ONE_KEY && !command.has(Flags::MOVABLE_KEYS.and(Flags::BLOCKING).and(Flags::NO_SCRIPT));
-    let is_usual = session.transaction.is_none() && !node.is_standalone() && !node.slots.is_moving();
-    (has_one_key && is_usual).then(|| node.slots.partition_in(session.database, arguments.get(1)))
-}
-
-/// Returns whether a command reads one stream without blocking, which is one request.
-fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
-    command.group == "stream"
-        && command.has(Flags::BLOCKING)
-        && command.has(Flags::WRITE)
-        && !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK"))
-        && command.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
-}
-
-/// Returns the keys of a session's transaction, if `EXEC` sends it as one request that needs no earlier reply.
-pub(crate) fn keys_of_one_request<'s>(session: &'s Session, node: &Node) -> Option<KeyList<'s>> {
-    // A `WATCH` in flight shares the list.
-    if session.watched.count() > 0 || std::rc::Rc::strong_count(&session.watched) > 1 {
-        return None;
-    }
-    let mut keys = KeyList::new();
-    for words in &session.transaction.as_ref()?.commands {
-        let command = registry::find(&words.first()?.0)?;
-        if has_several_keys(command) || command.keys != ONE_KEY || command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) {
-            return None;
-        }
-        keys.push(&words.get(1)?.0);
-    }
-    (!keys.is_empty() && node.slots.are_together_in(session.database, keys.iter().copied())).then_some(keys)
-}
-
-/// Returns whether the command must wait until the connection's earlier commands are answered.
-#[must_use]
-pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
-    let flagged = |arguments: &Arguments<'_>| {
-        find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN.and(Flags::PUBLISHES)))
-    };
-    flagged(arguments) || options::inner(arguments).is_some_and(|inner| flagged(&inner))
-}
-
-/// Returns the keys of a command, or `None` if it is unknown or malformed.
-pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
-    install();
-    resolve(arguments).and_then(|command| command.keys_in(arguments)).ok()
-}
-
-/// Returns the keys that a command may write, or `None` for a script, which may write keys that it has not declared.
-pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
-    let arguments = options::inner(arguments).unwrap_or(*arguments);
-    let Some(command) = find(arguments.get(0)).filter(|command| command.has(Flags::WRITE)) else {
-        return Some(KeyList::new());
-    };
-    (command.keys != KeySpec::Scripted).then(|| command.keys_in(&arguments).unwrap_or_default())
-}
-
-/// Returns whether the command may add data, and so waits for eviction.
-pub(crate) fn may_add_data(arguments: &Arguments<'_>) -> bool {
-    let command = inner_of(arguments).or_else(|| find(arguments.get(0)));
-    command.is_some_and(|command| command.has(Flags::DENY_OOM) || command.name == "EXEC")
-}
-
-/// Returns whether the command may become a call on several slots, which does not queue behind earlier requests.
-pub(crate) fn may_cross_slots(arguments: &Arguments<'_>, node: &Node) -> bool {
-    let command = || inner_of(arguments).or_else(|| find(arguments.get(0)));
-    node.spans_slots()
-        && command().is_some_and(|it| has_several_keys(it) && (arguments.len() > 2 || it.keys == KeySpec::Scripted))
-}
-
-/// Returns whether `CLIENT PAUSE` delays the command. `CLIENT` and authentication are exempt, so that a pause can be
-/// ended.
-#[must_use]
-pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, paused: Paused) -> bool {
-    let writes = Command::writes_or_publishes;
-    let Some(command) = find(arguments.get(0)) else { return false };
-    let is_exec = || command.name == "EXEC" || inner_of(arguments).is_some_and(|inner| inner.name == "EXEC");
-    let queued = session.transaction.iter().filter(|_| is_exec()).flat_map(|it| &it.commands);
-    let mut queued = queued.filter_map(|words| find(&words[0].0));
-    match paused {
-        Paused::Everything => command.name != "CLIENT" && !command.has(Flags::NO_AUTH),
-        Paused::Writes => writes(command) || inner_of(arguments).is_some_and(writes) || queued.any(writes),
-    }
-}
-
-/// Returns whether the named command is cancelled when its client stops sending. Such a command may block indefinitely,
-/// or run for minutes.
-#[must_use]
-pub fn ends_with_client(name: &str) -> bool {
-    find(name.as_bytes()).is_some_and(|command| command.has(Flags::BLOCKING) || command.has(Flags::READS_EVERY_KEY))
 }
