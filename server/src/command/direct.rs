@@ -11,6 +11,7 @@ use crate::request::error::refusal_of;
 use crate::request::session::Session;
 use crate::resp::Reply;
 
+/// Executes a read of one key.
 #[inline]
 pub(super) fn read<T>(
     session: &Session,
@@ -27,7 +28,10 @@ pub(super) fn read<T>(
         found = Some(read(keys)?);
         Ok(())
     })?;
-    outcome.map(|_| found).transpose()
+    match outcome {
+        Ok(_) => found.map(Ok),
+        Err(failure) => Some(Err(failure)),
+    }
 }
 
 /// Executes a write whose reply exposes no dots.
@@ -44,15 +48,22 @@ pub(super) fn write(
     let reach = Reach::Partition(node.slots.partition_in(session.database, key), Exposure::Values);
     let outcome = direct.execute(reach, true, session.now, &mut |keys| {
         keys.select(Some(session.database));
-        applied = match keys.takes_notes() {
-            true => Applied::from(&events::around_write(key, write, keys)?),
-            false => keys.apply(key, write)?,
+        applied = if keys.takes_notes() {
+            // Keyspace notifications need the shape of the key before and after the write.
+            Applied::from(&events::around_write(key, write, keys)?)
+        } else {
+            keys.apply(key, write)?
         };
         events::notify(keys, node);
         Ok(())
     })?;
-    let noted = outcome.map(|event| session.last_write.note_direct(event));
-    Some(noted.map_or_else(|failure| refusal_of(&failure, node), |()| reply(applied)))
+    match outcome {
+        Ok(last_event) => {
+            session.last_write.note_direct(last_event);
+            Some(reply(applied))
+        }
+        Err(failure) => Some(refusal_of(&failure, node)),
+    }
 }
 
 /// A call to execute.
@@ -65,27 +76,33 @@ pub(super) struct Call<'k> {
     pub(super) may_write: bool,
 }
 
+/// Executes a call atomically. `work` may run more than once, and only its last run counts.
 pub(super) fn call(
-    Call { keys: declared, is_cross_slot, may_write }: Call<'_>,
+    call: Call<'_>,
     session: &Session,
     node: &Node,
     mut work: impl FnMut(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
 ) -> Option<Reply> {
-    let direct = session.direct_for(declared, node)?;
-    let reach = match is_cross_slot {
-        true => Reach::Across(session.database, declared),
-        false => Reach::Partition(
-            node.slots.partition_in(session.database, declared.first().copied().unwrap_or_default()),
-            Exposure::Events,
-        ),
+    let direct = session.direct_for(call.keys, node)?;
+    let reach = if call.is_cross_slot {
+        Reach::Across(session.database, call.keys)
+    } else {
+        // All keys are in one slot, so the first gives the partition.
+        let first = call.keys.first().copied().unwrap_or_default();
+        Reach::Partition(node.slots.partition_in(session.database, first), Exposure::Events)
     };
     let mut reply = Reply::Null;
-    let outcome = direct.execute(reach, may_write, session.now, &mut |keys| {
+    let outcome = direct.execute(reach, call.may_write, session.now, &mut |keys| {
         keys.select(Some(session.database));
         reply = publishing_on_commit(node, || work(keys))?;
         events::notify(keys, node);
         Ok(())
     })?;
-    let noted = outcome.map(|event| session.last_write.note_direct(event));
-    Some(noted.map_or_else(|failure| refusal_of(&failure, node), |()| reply))
+    match outcome {
+        Ok(last_event) => {
+            session.last_write.note_direct(last_event);
+            Some(reply)
+        }
+        Err(failure) => Some(refusal_of(&failure, node)),
+    }
 }

@@ -33,17 +33,34 @@ impl Session {
     /// Returns the direct route, if a command on these keys needs nothing that only requests provide.
     #[inline]
     pub(crate) fn direct_for(&self, keys: &[&[u8]], node: &Node) -> Option<&Direct> {
+        if !node.is_standalone() || !self.has_connection() {
+            return None;
+        }
+        // These options of a session work on requests and their answers.
+        if self.coverage.is_some() || self.seen.is_some() || self.tracking.is_some() || self.mode != Mode::Off {
+            return None;
+        }
+        // The direct route counts no quorum.
         let config = &node.config;
-        let is_plain = |key: &&[u8]| {
-            node.buckets.fill_in(self.quorums, key) == Quorums::default() && !node.slots.is_bucket_closed(key)
-        };
-        let may_execute = node.is_standalone()
-            && self.has_connection()
-            && (self.coverage.is_none() && self.seen.is_none() && self.tracking.is_none() && self.mode == Mode::Off)
-            && config.read_quorum.get().max(config.write_quorum.get()) <= 1
-            && !node.asks_first()
-            && if keys.is_empty() { is_plain(&&b""[..]) } else { keys.iter().all(is_plain) };
-        if may_execute { self.direct.as_deref() } else { None }
+        if config.read_quorum.get().max(config.write_quorum.get()) > 1 || node.asks_first() {
+            return None;
+        }
+        // A command without keys is treated as one on the empty key.
+        if keys.is_empty() && self.needs_request(b"", node) {
+            return None;
+        }
+        for key in keys {
+            if self.needs_request(key, node) {
+                return None;
+            }
+        }
+        self.direct.as_deref()
+    }
+
+    /// Returns whether the session or the key's bucket has chosen quorums, or the bucket is closed.
+    #[inline]
+    fn needs_request(&self, key: &[u8], node: &Node) -> bool {
+        node.buckets.fill_in(self.quorums, key) != Quorums::default() || node.slots.is_bucket_closed(key)
     }
 }
 
@@ -72,8 +89,15 @@ impl WorkerContext {
     /// Returns whether a shard takes direct work. A request gets the error if its disk is behind.
     #[inline]
     fn admits(&self, shard: &Shard, may_write: bool) -> bool {
-        let backlog_bytes = || (shard.disk.backlog_bytes(&shard.core) * self.node.workers()) as u64;
-        !(shard.is_stopped || may_write && backlog_bytes() > self.node.config.backlog_bytes.get())
+        if shard.is_stopped {
+            return false;
+        }
+        if !may_write {
+            return true;
+        }
+        // Each worker has an equal share of the limit.
+        let backlog_bytes = (shard.disk.backlog_bytes(&shard.core) * self.node.workers()) as u64;
+        backlog_bytes <= self.node.config.backlog_bytes.get()
     }
 }
 
@@ -122,6 +146,7 @@ impl Direct {
         }
     }
 
+    /// Makes the current command's reply wait until a worker has flushed this batch.
     #[inline]
     fn await_batch(&self, worker: usize, batch: Option<BatchSeq>) {
         let Some(batch) = batch else { return };
@@ -157,11 +182,13 @@ impl Direct {
                 Some(Ok(last_event))
             }
             // A single write has no such limit as a request.
-            Err(Declined::Failed(failure)) if !matches!(failure, Failure::TooMuch { .. }) => Some(Err(failure)),
+            Err(Declined::Failed(Failure::TooMuch { .. })) => None,
+            Err(Declined::Failed(failure)) => Some(Err(failure)),
             Err(_) => None,
         }
     }
 
+    /// Executes work on one partition, in one turn of its core and under the lock of its shard.
     #[inline]
     fn execute_in(
         &self,
@@ -178,13 +205,16 @@ impl Direct {
         if !worker.admits(shard, may_write) {
             return Err(Declined::NeedsRequest);
         }
+
         let Shard { core, disk, .. } = shard;
         disk.store.prefix_removals = node.prefix_removals();
         let mut actions = Vec::new();
         let (executed, effects) =
             deferring_effects(|| core.turn(now, &disk.store, &mut actions).execute(partition, exposure, work));
         debug_assert!(actions.is_empty(), "a single node has nothing to send");
+
         if shard.tell_changes(owner, node, None) {
+            // The shard may be another worker's, so the end of this worker's turn must see to its log.
             worker.has_pending_wal[owner].set(true);
         }
         // Work that was rolled back publishes nothing.
@@ -193,10 +223,12 @@ impl Direct {
                 effect(node);
             }
         }
+        // A read waits too, because it may have seen a write that is not flushed yet.
         self.await_batch(owner, shard.core.awaited_flush(Some(partition)));
-        executed.map(|executed| executed.last_event)
+        Ok(executed?.last_event)
     }
 
+    /// Executes work on the shards of these keys, or on all shards if it needs more.
     fn execute_across(
         &self,
         database: Namespace,
@@ -212,7 +244,7 @@ impl Direct {
             for key in keys.iter().skip(1) {
                 owners.push(worker_of(node.slots.partition_in(database, key), node.workers()));
             }
-            // Locks are taken in ascending order.
+            // Locks are taken in ascending order, so that two calls cannot deadlock.
             owners.sort_unstable();
             owners.dedup();
         }
@@ -226,6 +258,7 @@ impl Direct {
         }
     }
 
+    /// Executes work under the locks of these workers' shards, which are given in ascending order.
     fn execute_on_shards(
         &self,
         owners: &[usize],
@@ -240,6 +273,7 @@ impl Direct {
         if !locked.iter().all(|shard| worker.admits(shard, may_write)) {
             return Err(Declined::NeedsRequest);
         }
+
         let (first, others) = locked.split_first_mut().expect("a call has a home");
         let Shard { core, disk, .. } = &mut **first;
         disk.store.prefix_removals = worker.node.prefix_removals();
@@ -248,8 +282,11 @@ impl Direct {
         let (executed, effects) =
             deferring_effects(|| Core::execute_across(&mut cores, now, (home, &*worker.locate), &disk.store, work));
         drop(cores);
+
+        // Work that was rolled back publishes nothing.
         let last_event = executed?.last_event;
         if may_write {
+            // The batches of all shards enter the log together, so that a crash keeps all or none.
             worker.node.commit_across(owners, &mut locked, None);
         }
         for effect in effects {

@@ -30,6 +30,7 @@ impl Short {
         !matches!(self, Short::Value(..))
     }
 
+    /// Builds the reply from a request's result, and records a write as the connection's last.
     #[inline]
     pub(crate) fn reply_to_brief(self, partition: PartitionId, brief: Brief, node: &Node) -> Reply {
         if let Short::Write(_, last) | Short::Call(last) = &self {
@@ -40,11 +41,17 @@ impl Short {
             Short::Call(_) => decode_reply(brief.bytes.as_deref().unwrap_or_default()),
             Short::Value(kind, reply) => {
                 node.stats.read(brief.kind.is_some());
-                if brief.kind.is_some_and(|other| other != kind) { Reply::wrong_type() } else { reply(brief.bytes) }
+                if let Some(found) = brief.kind
+                    && found != kind
+                {
+                    return Reply::wrong_type();
+                }
+                reply(brief.bytes)
             }
         }
     }
 
+    /// Builds the reply from a whole answer. That is reduced to a brief, so that both give the same reply.
     pub(crate) fn reply_to_answer(self, partition: PartitionId, answer: Answer, node: &Node) -> Reply {
         let mut brief = Brief::default();
         match (&self, answer) {
@@ -54,9 +61,10 @@ impl Short {
                 brief.bytes = Some(written.said.0);
             }
             (Short::Value(kind, _), Answer::Found(found)) => {
-                let cell = found.cells.iter().map(|(id, _)| id).find(|id| id.kind == *kind);
                 brief.kind = found.kind;
-                brief.bytes = cell.and_then(|id| found.value(id)).map(Cow::into_owned);
+                if let Some((id, _)) = found.cells.iter().find(|(id, _)| id.kind == *kind) {
+                    brief.bytes = found.value(id).map(Cow::into_owned);
+                }
             }
             (_, other) => return refusal(&other, node),
         }
@@ -74,7 +82,9 @@ impl Short {
         };
         Box::new(move |mut answers, node| {
             let Some(mut answer) = answers.pop() else { return Reply::error("ERR no answer from the replicas").into() };
-            if let (Some((last, key)), Answer::Written(written)) = (written_key, &mut answer) {
+            if let Some((last, key)) = written_key
+                && let Answer::Written(written) = &mut answer
+            {
                 last.note([(key, std::mem::take(&mut written.own.context))]);
             }
             self.reply_to_answer(partition, answer, node).into()
@@ -83,5 +93,6 @@ impl Short {
 }
 
 fn last_event(written: &Written) -> Option<Dot> {
-    written.own.context.stretches().last().map(|(_, last)| last)
+    let (_, last) = written.own.context.stretches().last()?;
+    Some(last)
 }

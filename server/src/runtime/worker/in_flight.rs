@@ -12,7 +12,7 @@ use crate::clients::admission::Turn;
 use crate::command::rounds::{self, Caller};
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::request::call::{self};
+use crate::request::call;
 use crate::request::flow::{LARGE_CELLS, Step, Wait};
 use crate::request::session_clock::Seen;
 use crate::resp::{Protocol, Reply};
@@ -21,6 +21,7 @@ use crate::runtime::worker::WorkerRef;
 use crate::runtime::worker::gather::Gather;
 use crate::telemetry::latency::Family;
 
+/// Returns whether a reply has so many elements that another thread should encode it.
 pub(crate) fn is_large(reply: &Reply) -> bool {
     match reply {
         Reply::Array(all) | Reply::Set(all) => all.len() > LARGE_CELLS,
@@ -72,6 +73,7 @@ impl InFlight {
             // The general route.
             Step::Short(..) => self.run(step.expanded(), budget, node, worker),
             Step::Ask(requests, finish) if requests.is_empty() => {
+                // No answer will come to continue the command.
                 self.run(finish(Vec::new(), node), budget, node, worker);
             }
             Step::Ask(ref requests, _) if requests.len() > rounds::window(requests) => {
@@ -81,7 +83,8 @@ impl InFlight {
             // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
                 let is_push = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
-                Self { is_heard: self.is_heard || is_push, ..self }.end(&replies, node);
+                let is_heard = self.is_heard || is_push;
+                Self { is_heard, ..self }.end(&replies, node);
             }
             Step::Wait(future) => self.end_after(future, Arc::clone(node)),
             Step::Compute(work, finish) => {
@@ -91,6 +94,7 @@ impl InFlight {
                     // If it fails, the next step is an error.
                     let _ = tokio::task::spawn_blocking(work).await;
                     self.run(finish(Vec::new(), &node), budget, &node, &worker);
+                    // This task runs outside the connection's loop, so it ends the turn itself.
                     worker.end_turn();
                 });
             }
@@ -107,7 +111,7 @@ impl InFlight {
             let caller = Caller { seen: self.seen.as_ref(), ..Caller::default() };
             let reply = step.run_to_reply(caller, budget, &node).await;
             self.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
-            self.is_heard.then_some(reply)
+            if self.is_heard { Some(reply) } else { None }
         });
         outbox.wait(slot, protocol, async move { task.await.ok().flatten() });
     }
@@ -131,24 +135,25 @@ impl InFlight {
     fn end_at(&self, replies: &[Reply], node: &Node, now: Instant) {
         self.record_stats(replies, node, now);
         let is_heard = self.is_heard && !self.client.has_left();
+        // The slot is filled even without a reply, because later replies wait behind it.
         self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
     }
 
     /// Ends it with a reply that is measured, encoded and freed on another thread.
     async fn end_in_background(self, reply: Reply, budget: Budget, node: Arc<Node>) {
         let protocol = self.protocol;
-        let encode = move || match budget.finish(reply) {
-            refused @ Reply::Error(_) => Err(refused),
-            reply => {
-                let mut bytes = Vec::new();
-                reply.encode(protocol, &mut bytes);
-                Ok(bytes)
-            }
-        };
+        let encode = move || encode_within(reply, budget, protocol);
         match tokio::task::spawn_blocking(encode).await {
             Ok(Ok(bytes)) if self.is_heard && !self.client.has_left() => {
                 self.record_stats(&[], &node, Instant::now());
-                self.outbox.fill_with(self.slot, |out| if out.is_empty() { *out = bytes } else { out.extend(bytes) });
+                self.outbox.fill_with(self.slot, |out| {
+                    // Replacing an empty buffer saves a copy of the large reply.
+                    if out.is_empty() {
+                        *out = bytes;
+                    } else {
+                        out.extend(bytes);
+                    }
+                });
             }
             Ok(Ok(_)) => self.end(&[], &node),
             Ok(Err(refused)) => self.end(&[refused], &node),
@@ -167,7 +172,7 @@ impl InFlight {
                 node.stats.count_error(text);
             }
             node.stats.calls.record(self.stats_index, Duration::ZERO, reply.is_error());
-            self.is_heard.then_some(reply)
+            if self.is_heard { Some(reply) } else { None }
         };
         self.outbox.wait(self.slot, self.protocol, reply);
     }
@@ -194,11 +199,22 @@ impl InFlight {
     /// Notes how long it took, and whether it failed.
     #[inline]
     fn record_stats(&self, replies: &[Reply], node: &Node, now: Instant) {
-        let ended =
-            Ended { family: self.family, stats_index: self.stats_index, took: now.saturating_duration_since(self.at) };
+        let took = now.saturating_duration_since(self.at);
+        let ended = Ended { family: self.family, stats_index: self.stats_index, took };
         ended.record(|| self.what.clone(), replies, &self.client, node);
         self.outbox.ended_at.set(Some(now));
     }
+}
+
+/// Encodes a reply, or returns the error that replaces it if it exceeds the budget.
+fn encode_within(reply: Reply, budget: Budget, protocol: Protocol) -> Result<Vec<u8>, Reply> {
+    let reply = budget.finish(reply);
+    if matches!(reply, Reply::Error(_)) {
+        return Err(reply);
+    }
+    let mut bytes = Vec::new();
+    reply.encode(protocol, &mut bytes);
+    Ok(bytes)
 }
 
 /// The statistics of a command that has ended.
@@ -222,13 +238,8 @@ impl Ended {
         node.latencies.note(family, took);
         if node.config.slow_micros.get() <= took.as_micros() as u64 {
             let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-            node.slow_log.note_within(
-                node.config.slowlog_max_len.get() as usize,
-                took,
-                &words,
-                &client.address,
-                client.name(),
-            );
+            let max_len = node.config.slowlog_max_len.get() as usize;
+            node.slow_log.note_within(max_len, took, &words, &client.address, client.name());
         }
         if let [Reply::Error(text)] = replies {
             node.stats.count_error(text);

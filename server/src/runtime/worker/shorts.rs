@@ -2,6 +2,9 @@
 //!
 //! Those for another worker's partitions go there in one message per connection and turn, and their results come back in one
 //! per turn.
+//!
+//! A request goes from `WorkerRef::submit_short` through `Worker::start_short` to the core. Its result comes back through
+//! `Worker::deliver_briefs` or `Worker::answer_short` to `Shorts::end`, which replies.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,18 +26,35 @@ const SHORT_BIT: u64 = 1 << 63;
 /// Returns the worker whose connection waits for a request, if that is a short one.
 #[inline]
 pub(super) fn waiting_worker(id: RequestId) -> Option<usize> {
-    (id.0 & SHORT_BIT != 0).then_some(((id.0 & !SHORT_BIT) >> 32) as usize)
+    if id.0 & SHORT_BIT == 0 {
+        return None;
+    }
+    Some(((id.0 & !SHORT_BIT) >> 32) as usize)
 }
 
+/// Returns the id of the request that waits at this index of a worker's slab.
+#[inline]
+fn short_id(worker: usize, index: u32) -> RequestId {
+    RequestId(SHORT_BIT | (worker as u64) << 32 | u64::from(index))
+}
+
+/// A command that waits for the result of its request.
 struct Waiting {
     in_flight: InFlight,
     short: Short,
     partition: PartitionId,
 }
 
-/// The requests for a worker, and the results of its own.
-type Unsent = (Vec<(RequestId, Box<Request>)>, Vec<(RequestId, Brief)>);
+/// The next messages for another worker.
+#[derive(Default)]
+struct Unsent {
+    /// Requests on its partitions.
+    requests: Vec<(RequestId, Box<Request>)>,
+    /// Results for its connections.
+    briefs: Vec<(RequestId, Brief)>,
+}
 
+/// One worker's commands on the short route.
 #[derive(Default)]
 pub(super) struct Shorts {
     slab: Vec<Option<Waiting>>,
@@ -48,7 +68,17 @@ pub(super) struct Shorts {
 
 impl Shorts {
     pub(super) fn new(workers: usize) -> Self {
-        Self { unsent: (0..workers).map(|_| Default::default()).collect(), ..Self::default() }
+        Self { unsent: (0..workers).map(|_| Unsent::default()).collect(), ..Self::default() }
+    }
+
+    /// Returns a free index of the slab, which grows if it has none.
+    #[inline]
+    fn take_index(&mut self) -> u32 {
+        if let Some(index) = self.free_indexes.pop() {
+            return index;
+        }
+        self.slab.push(None);
+        self.slab.len() as u32 - 1
     }
 
     /// Ends a command of this worker.
@@ -58,6 +88,7 @@ impl Shorts {
         let Waiting { in_flight, short, partition } =
             self.slab[index as usize].take().expect("each request is answered once");
         self.free_indexes.push(index);
+        // A write cannot be taken back, so its reply is sent whatever its size.
         let budget = if short.is_write() { Budget::after_write(node) } else { Budget::of(node) };
         in_flight.turn.crowd().note(now.saturating_duration_since(in_flight.at));
         in_flight.reply(reply(short, partition), budget, node, now);
@@ -69,7 +100,7 @@ impl Shorts {
         if !std::mem::take(&mut self.has_unsent) {
             return;
         }
-        for (worker, (requests, briefs)) in self.unsent.iter_mut().enumerate() {
+        for (worker, Unsent { requests, briefs }) in self.unsent.iter_mut().enumerate() {
             if !requests.is_empty() {
                 node.send_to_worker(worker, ToWorker::Submit(std::mem::take(requests)));
             }
@@ -84,6 +115,7 @@ impl Worker {
     /// Starts a request on one of this worker's partitions.
     #[inline]
     pub(super) fn submit_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
+        // Requests wait, in order, while pending reads hold too much memory.
         if self.must_defer() {
             self.deferred.push_back(Deferred::Short(id, request));
         } else {
@@ -91,6 +123,7 @@ impl Worker {
         }
     }
 
+    /// Submits a request to the core, unless the disk is too far behind for a write or the slot rules refuse it.
     #[inline]
     pub(super) fn start_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
         if matches!(request.operation, Operation::Write(_))
@@ -110,14 +143,16 @@ impl Worker {
         let Self { shorts, node, index, .. } = self;
         let mut briefs = std::mem::take(&mut shorts.briefs);
         for (id, brief) in briefs.drain(..) {
-            match waiting_worker(id).filter(|worker| worker != index) {
-                Some(worker) => {
-                    shorts.unsent[worker].1.push((id, brief));
-                    shorts.has_unsent = true;
-                }
-                None => shorts.end(id, node, now, |short, partition| short.reply_to_brief(partition, brief, node)),
+            if let Some(worker) = waiting_worker(id)
+                && worker != *index
+            {
+                shorts.unsent[worker].briefs.push((id, brief));
+                shorts.has_unsent = true;
+            } else {
+                shorts.end(id, node, now, |short, partition| short.reply_to_brief(partition, brief, node));
             }
         }
+        // The empty list goes back, to keep its allocation.
         shorts.briefs = briefs;
     }
 
@@ -133,20 +168,21 @@ impl WorkerRef {
     #[inline]
     pub(super) fn submit_short(&self, request: Box<Request>, short: Short, in_flight: InFlight) {
         let worker = &mut *self.0.borrow_mut();
-        let (shorts, at, partition) = (&mut worker.shorts, in_flight.now, request.partition);
-        let index = shorts.free_indexes.pop().unwrap_or_else(|| {
-            shorts.slab.push(None);
-            shorts.slab.len() as u32 - 1
-        });
-        shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
-        let id = RequestId(SHORT_BIT | (worker.index as u64) << 32 | u64::from(index));
-        match worker_of(partition, worker.node.workers()) {
-            owner if owner == worker.index => worker.submit_short(id, request, at),
-            owner => {
-                shorts.unsent[owner].0.push((id, request));
-                shorts.has_unsent = true;
-            }
+        let at = in_flight.now;
+        let partition = request.partition;
+        // The command stays with its connection's worker. Only the request travels, and its id leads back here.
+        let index = worker.shorts.take_index();
+        worker.shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
+        let id = short_id(worker.index, index);
+
+        let owner = worker_of(partition, worker.node.workers());
+        if owner == worker.index {
+            worker.submit_short(id, request, at);
+        } else {
+            worker.shorts.unsent[owner].requests.push((id, request));
+            worker.shorts.has_unsent = true;
         }
+        // Admission control stops new commands while pending reads hold too much memory.
         self.1.holds(worker.node.read_budget.bytes());
     }
 
