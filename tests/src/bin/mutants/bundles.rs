@@ -6,8 +6,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a packed delta does not wait for its needs",
         file: "replica/src/core/bundles/receive.rs",
-        guard: "needs.as_deref().map_or_else(|| local.follows(&first), |needs| local.are_met(needs, &first))",
-        replacement: "needs.is_none() | true",
+        guard: "match needs {",
+        replacement: "match needs { _ if true => true,",
         args: THREE,
     },
     Mutant {
@@ -19,8 +19,8 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a reply in a bundle does not wait for its flush",
-        file: "replica/src/core/bundles.rs",
-        guard: "WaitFor::Promised(self.last_batch_of(about.0))",
+        file: "replica/src/core/bundles/replies.rs",
+        guard: "WaitFor::Promised(self.last_batch_of(partition))",
         replacement: "WaitFor::Promised(Default::default())",
         args: THREE,
     },
@@ -33,14 +33,14 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a queued write needs no quorum",
-        file: "replica/src/core/coordinate/fast/write.rs",
+        file: "replica/src/core/coordinate/fast/acks.rs",
         guard: "queued.owners.count_ones() < queued.needed.into()",
         replacement: "false",
         args: NODES,
     },
     Mutant {
         name: "a queued request never times out",
-        file: "replica/src/core/coordinate/fast.rs",
+        file: "replica/src/core/coordinate/fast/promote.rs",
         guard: "if self.queue.iter().any(",
         replacement: "if false && self.queue.iter().any(",
         args: NODES,

@@ -289,14 +289,14 @@ const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "a removal does not say what it saw of counters",
-        file: "replica/src/partition/write.rs",
+        file: "replica/src/partition/write/remove.rs",
         guard: "        self.put_resets(txn, open, resets, pending)\n    }\n\n    /// Adds every live dot",
         replacement: "        drop(resets);\n        Ok(())\n    }\n\n    /// Adds every live dot",
         args: &[],
     },
     Mutant {
         name: "what one replica has lost is taken for removed",
-        file: "replica/src/partition/verify.rs",
+        file: "replica/src/partition/verify/reconcile.rs",
         guard: "self.one_sided_entries(&own, live, replaced) {",
         replacement: "self.one_sided_entries(&own, live, replaced).into_iter().skip(usize::MAX) {",
         args: ROT,

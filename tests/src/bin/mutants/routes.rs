@@ -14,7 +14,7 @@ const DIRECT: Mutant = Mutant {
 };
 const SHORT_WRITE: Mutant = Mutant {
     name: "route: the brief of a write lacks its count",
-    file: "replica/src/core/coordinate/fast/write.rs",
+    file: "replica/src/core/coordinate/fast/acks.rs",
     guard: "Applied { changed: outcome.changed,",
     replacement: "Applied { changed: 0,",
     args: GUARANTEES,
