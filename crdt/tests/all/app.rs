@@ -40,10 +40,10 @@ fn replica<S: StoreBytes<Actor = ActorId>>(actor: u64) -> Durable<S, Memory> {
 
 /// Storage that a test can damage, roll back unnoticed, and fill up.
 #[derive(Clone, Default)]
-struct Disk {
+pub(crate) struct Disk {
     bytes: Arc<Mutex<Vec<u8>>>,
     /// The bytes that each write can take.
-    room: Arc<Mutex<Option<usize>>>,
+    pub(crate) room: Arc<Mutex<Option<usize>>>,
 }
 
 impl Disk {

@@ -575,3 +575,19 @@ fn deferred_edits_are_discarded_if_another_tab_has_reset_the_document() {
     one.device.edit(|doc| doc.set(2)).unwrap();
     assert_eq!((one.device.take_over(Tab::load(&storage, 3)), one.device.to_value()), (Ok(false), json!(null)));
 }
+
+#[test]
+fn deletion_is_not_sent_while_its_lives_cannot_be_stored() {
+    for is_full in [false, true] {
+        let disk = crate::app::Disk::default();
+        let mut device = device_as::<_, Json>(disk.clone(), 1);
+        device.delete().unwrap();
+        device.connect(b"k");
+        let opening = device.poll().remove(0);
+        *disk.room.lock().unwrap() = is_full.then_some(0);
+        for answer in Node::default().receive(&mut Subscription::default(), &opening) {
+            device.receive(&answer);
+        }
+        assert_eq!(device.poll().is_empty(), is_full);
+    }
+}

@@ -24,6 +24,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         // Asking for the history flushes the storage. No upload starts unless that succeeds.
         if let Err(why) = self.durable.history() {
             link.problem = Some(SyncError::from(why).into());
+            // A deletion must not leave before its lives are stored. The next connection asks for it again.
+            link.outbox.retain(|message| *message != Up::Delete.to_bytes());
         } else if let Err(problem) = self.upload(&mut link) {
             link.problem = Some(problem);
         }
