@@ -39,10 +39,12 @@ enum Stage {
     Ended,
 }
 
+type ByPrefix = HashMap<Vec<u8>, Vec<Inbox>>;
+
 #[derive(Debug, Default)]
 struct Router {
     /// The inboxes by the length of their prefix, and by that prefix.
-    inboxes: Mutex<BTreeMap<usize, HashMap<Vec<u8>, Vec<Inbox>>>>,
+    inboxes: Mutex<BTreeMap<usize, ByPrefix>>,
     /// The partitions in which it has found a change of any key. A reader that returns must read those that it has missed.
     found: Arc<Heard>,
     stage: watch::Sender<Stage>,
