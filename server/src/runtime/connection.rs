@@ -13,6 +13,9 @@
 //!    fills the command's slot when the result comes.
 //! 4. `Connection::run` ends the worker's turn, which hands the write to the peers and the disk. It sends the reply once
 //!    that is in the outbox, and any flush that it needs is done.
+//!
+//! `replica`'s `core/coordinate/fast/write.rs` has the steps between the nodes. On each of them, `submit_wal` in `worker`
+//! passes the core's log to `storage::disk::writer`, which appends and syncs it. `worker::event_loop` reports that to the core.
 
 mod accept;
 mod buffers;

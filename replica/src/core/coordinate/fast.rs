@@ -119,7 +119,7 @@ impl Core {
     /// Starts a request on the fast path.
     ///
     /// # Errors
-    /// The request, if it must take the ordinary path. Nothing was changed.
+    /// The request, if it must take the ordinary path. It was not executed.
     #[inline]
     pub(in crate::core) fn start_fast(
         &mut self,

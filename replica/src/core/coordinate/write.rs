@@ -3,6 +3,7 @@
 //! 1. [`Core::coordinate_write`] applies the write to this node's copy. The changes that it makes are its delta.
 //! 2. [`Core::replicate`] sends the delta, without waiting for this node's disk.
 //! 3. Each recipient merges the delta and acknowledges it (`core/replicate.rs`). This node acknowledges too.
+//!    For a write in a term, they vote instead.
 //! 4. [`acks`] receives the acknowledgements, and answers at the quorum. That happens on this node, or on the owner that
 //!    forwarded the write ([`Core::forwarder_quorum`]).
 //!

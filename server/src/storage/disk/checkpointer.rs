@@ -120,7 +120,7 @@ impl Checkpointer {
     fn enqueue(&self, checkpoint: Checkpoint, pin: Option<Pin>) {
         // The count rises first, so that the thread cannot take it below zero.
         self.queued.fetch_add(1, Ordering::Relaxed);
-        // The thread exits only with the process.
+        // The thread runs for as long as this queue is open.
         let _ = self.queue.send(QueuedCheckpoint { checkpoint, pin });
     }
 

@@ -10,6 +10,7 @@
 //! 6. The client's node answers at the second acknowledgement (`fast/acks.rs`).
 //!
 //! The client's node is one of the owners here. Any other node forwards the write by `coordinate/route.rs`.
+//! The server's `runtime/connection.rs` has the steps from the socket to here, and from a batch to the disk.
 //! An owner that misses the delta gets the write by [anti-entropy](crate::core::anti_entropy).
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::pack::bundle::{Outcome, Recipient, Reply};
 use crate::partition::PendingWrite;
 use crate::quorum::{AckLevel, Receipt};
 
-/// Returns whether a write is small, and has no context that needs checking or no siblings to report.
+/// Returns whether a write is small, has no context that needs checking, and has no siblings to report.
 #[inline]
 pub(super) fn is_eligible(key: &[u8], write: &Write) -> bool {
     write.observed().is_none() && !write.clears() && key.len() + write.size_bytes() <= MAX_ITEM_BYTES
