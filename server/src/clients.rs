@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod blocked;
 pub(crate) mod devices;
+pub(crate) mod feed_routes;
 pub(crate) mod feed_watches;
 pub(crate) mod interests;
 pub mod monitors;

@@ -1,7 +1,7 @@
 //! Reads a change feed from all its partitions, for `DOT.CHANGES`, server-sent events and the collections of devices.
 
 mod bases;
-pub(crate) mod router;
+mod router;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use replica::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::acl::{Access, User};
+use crate::clients::feed_routes::Route;
 use crate::clients::feed_watches::{Heard, Stamp};
 use crate::command::feed_calls::{self, FeedCall, repairing};
 use crate::command::feed_reader::bases::Base;
-use crate::command::feed_reader::router::Route;
 use crate::command::slot_moves::fetch::fetch;
 use crate::keyspace::feeds::cursor::{Cursor, Header};
 use crate::keyspace::feeds::short_cursor::ShortCursor;
@@ -160,7 +160,7 @@ impl FeedReader {
     /// Makes a reader that follows several partitions wait for a [router], if one can run. Call it before a read.
     pub(crate) async fn use_router(&mut self) {
         let is_routable = self.database == Namespace::default() && self.partitions().len() > 1;
-        let route = if is_routable { Route::open(&self.feed.prefix, &self.prefix, &self.node).await } else { None };
+        let route = if is_routable { router::open(&self.feed.prefix, &self.prefix, &self.node).await } else { None };
         // The stamp of another watch or router makes it read every partition.
         let heard = route.as_ref().map_or_else(|| self.node.watch_feed(&self.feed.prefix), Route::found);
         self.watch = Some((heard, self.cursor.header.watched));

@@ -10,8 +10,8 @@ use replica::wal::Changes;
 use replica::{Capabilities, Decisions, NodeId, PartitionId, Undecided};
 use tokio::sync::watch;
 
+use crate::clients::feed_routes::Routers;
 use crate::clients::feed_watches::{FeedNews, FeedWatches, Heard, Watch};
-use crate::command::feed_reader::router::Routers;
 use crate::keyspace::feeds::short_cursor::BaseName;
 use crate::keyspace::feeds::{self, Feeds, Ids};
 use crate::node::Node;
