@@ -143,8 +143,11 @@ pub(crate) fn start(
     let to_async = |Listener { listener, uses_tls, is_for_devices }| {
         TcpListener::from_std(listener).map(|listener| Listener { listener, uses_tls, is_for_devices })
     };
-    let listeners = runtime.block_on(async { listeners.into_iter().map(to_async).collect::<Result<Vec<_>, _>>() });
-    let listeners = listeners.map_err(Error::Thread)?;
+    let listeners = {
+        // An application may start its node from async code, where `block_on` would panic.
+        let _runtime = runtime.enter();
+        listeners.into_iter().map(to_async).collect::<Result<Vec<_>, _>>().map_err(Error::Thread)?
+    };
     let (threads, node) = (&node.threads, Arc::clone(node));
     let body = move || {
         // The tasks that are left at the end are dropped within the runtime.
