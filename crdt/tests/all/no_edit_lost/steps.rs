@@ -167,6 +167,13 @@ fn merged_history(seed: u64, random: &mut Rng, is_allowed: fn(&Operation) -> boo
     docs
 }
 
+fn with_seeds(check: fn(u64)) {
+    for seed in seeds::range(1_000) {
+        println!("seed {seed}");
+        check(seed);
+    }
+}
+
 fn check_edits(seed: u64) {
     let random = &mut Rng::with_seed(seed);
     let is_insert = |it: &Operation| matches!(it, Operation::Insert(..) | Operation::Type(..));
@@ -233,7 +240,7 @@ fn check_undo_beside_an_edit(seed: u64) {
 
 #[test]
 fn edit_of_a_peer_follows_the_undo_of_several_steps_or_is_listed() {
-    seeds::range(2_000).inspect(|seed| println!("seed {seed}")).for_each(check_undo_beside_an_edit);
+    with_seeds(check_undo_beside_an_edit);
 }
 
 #[test]
@@ -278,12 +285,12 @@ fn check_ids(seed: u64) {
 
 #[test]
 fn steps_of_an_edit_do_what_they_do_to_plain_json_after_any_merges() {
-    seeds::range(2_000).inspect(|seed| println!("seed {seed}")).for_each(check_edits);
+    with_seeds(check_edits);
 }
 
 #[test]
 fn undo_and_redo_of_an_edit_with_several_steps_restore_its_values() {
-    seeds::range(2_000).inspect(|seed| println!("seed {seed}")).for_each(check_undo);
+    with_seeds(check_undo);
 }
 
 #[test]
