@@ -83,7 +83,7 @@ impl Route {
     /// Returns `None` if the router cannot start, as when a partition has no quorum.
     ///
     /// The reader misses nothing if it reads after this. The router's reads have a majority and write back, so what it has
-    /// passed on before is in every later read.
+    /// routed before is in every later read.
     pub(crate) async fn open(router: Arc<Router>, prefix: &[u8]) -> Option<Self> {
         let route = Self { router, prefix: prefix.to_vec(), inbox: Inbox::default() };
         let mut stage = route.router.stage.subscribe();

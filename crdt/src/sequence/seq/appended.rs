@@ -9,7 +9,7 @@ use crate::sequence::seq::order::Start;
 use crate::sequence::seq::span::{Id, MAX_LIVE_LEN, Span};
 use crate::{StoreReader, StoreWriter};
 
-/// What a store is a part of.
+/// The kind of object that a store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     State,

@@ -8,7 +8,7 @@ use crate::types::json::body::Body;
 use crate::types::json::store::Fields;
 use crate::{AwMap, Counter, List, Text};
 
-/// What the allocator adds to an allocation, on average.
+/// The average overhead of an allocation.
 const ALLOCATION_BYTES: usize = 16;
 /// An increment or a note.
 const COUNTER_ENTRY_BYTES: usize = 256;

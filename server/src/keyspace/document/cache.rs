@@ -56,7 +56,7 @@ struct Entry {
     /// The digest of its key.
     digest: u64,
     size: Size,
-    /// What it counts for in the cache.
+    /// Its size, as the cache counts it.
     bytes: usize,
 }
 
