@@ -72,7 +72,7 @@ async fn use_node(
 ) -> Result<Infallible, Failure> {
     if let Some(connect) = &options.in_process {
         let socket = WebSocketStream::from_raw_socket(connect(), Role::Client, None).await;
-        return carry(socket, shared, (false, &Notify::new()), patience).await;
+        return carry(socket, shared, false, &Notify::new(), patience).await;
     }
     let mut token = token::fetch(options).await?;
     let mut renewals = 0;
@@ -80,7 +80,7 @@ async fn use_node(
         let socket = connect(node, token.as_deref(), options).await?;
         let refused = Notify::new();
         token = tokio::select! {
-            failed = carry(socket, shared, (options.nodes.len() > 1, &refused), patience) => return failed,
+            failed = carry(socket, shared, options.nodes.len() > 1, &refused, patience) => return failed,
             renewed = renew(token.as_deref(), pause(renewals), &refused, options) => renewed,
         };
         renewals += 1;
@@ -141,7 +141,8 @@ async fn connect(node: &str, token: Option<&str>, options: &Options) -> Result<S
 async fn carry(
     socket: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
     shared: &Shared,
-    (has_other_nodes, refused): (bool, &Notify),
+    has_other_nodes: bool,
+    refused: &Notify,
     patience: &mut Duration,
 ) -> Result<Infallible, Failure> {
     let ((mut sink, mut source), (outbox, mut outgoing)) = (socket.split(), unbounded_channel());

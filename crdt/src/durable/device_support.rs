@@ -153,8 +153,10 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     /// Replaces the replica and its storage.
     pub(crate) fn replace(
         &mut self,
-        (state, version): (State<S>, Version<ActorId>),
-        (id, note): (ActorId, Vec<u8>),
+        state: State<S>,
+        version: Version<ActorId>,
+        id: ActorId,
+        note: Vec<u8>,
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
         let history = History::new(version, Vec::new());

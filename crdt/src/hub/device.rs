@@ -362,7 +362,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     fn clear(&mut self, note: Note) -> Result<(), DeviceError> {
         let actor = self.durable.new_actor()?;
-        self.replace((State::new(), Version::default()), (actor, note), true)?;
+        self.replace(State::new(), Version::default(), actor, note, true)?;
         if self.durable.drop_defaults() {
             self.durable.publish_replacement(true, true);
         }
@@ -373,12 +373,14 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Replaces the replica, and goes on as an actor that was just drawn.
     fn replace(
         &mut self,
-        replica: (State<C>, Version),
-        (actor, mut note): (ActorId, Note),
+        state: State<C>,
+        version: Version,
+        actor: ActorId,
+        mut note: Note,
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
         note.add_secrets(lock(&self.drawn).drain(..));
-        self.durable.replace(replica, (actor, note.to_bytes()), is_local)?;
+        self.durable.replace(state, version, actor, note.to_bytes(), is_local)?;
         (self.confirmed, self.note) = (note.confirmed, note);
         Ok(())
     }

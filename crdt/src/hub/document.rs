@@ -267,7 +267,7 @@ impl Hub {
     /// # Errors
     /// [`Error::Lease`] if there are no random numbers.
     pub fn compact(&mut self, author: &mut Author, wall_ms: u64, horizon: Horizon<'_>) -> Result<(), Error<ActorId>> {
-        self.compact_keeping(author, wall_ms, (horizon, Keep::Nothing))
+        self.compact_keeping(author, wall_ms, horizon, Keep::Nothing)
     }
 
     /// Like [`Self::compact`], for a time before the horizon has passed: edits that are listed as conflicts stay. So do the
@@ -283,23 +283,24 @@ impl Hub {
         has_devices: bool,
     ) -> Result<(), Error<ActorId>> {
         let keep = if has_devices { Keep::ConflictsAndMoves } else { Keep::Conflicts };
-        self.compact_keeping(author, wall_ms, (horizon, keep))
+        self.compact_keeping(author, wall_ms, horizon, keep)
     }
 
     fn compact_keeping(
         &mut self,
         author: &mut Author,
         wall_ms: u64,
-        extent: (Horizon<'_>, Keep),
+        horizon: Horizon<'_>,
+        keep: Keep,
     ) -> Result<(), Error<ActorId>> {
         self.forget_views();
         match self.is_typed() {
-            true => self.typed.compact(author, wall_ms, extent),
-            false if self.has_typed() && matches!(extent.0, Horizon::Now) => {
-                self.typed.compact(&mut Author::default(), wall_ms, extent)?;
-                self.json.compact(author, wall_ms, extent)
+            true => self.typed.compact(author, wall_ms, horizon, keep),
+            false if self.has_typed() && matches!(horizon, Horizon::Now) => {
+                self.typed.compact(&mut Author::default(), wall_ms, horizon, keep)?;
+                self.json.compact(author, wall_ms, horizon, keep)
             }
-            false => self.json.compact(author, wall_ms, extent),
+            false => self.json.compact(author, wall_ms, horizon, keep),
         }
     }
 

@@ -252,7 +252,8 @@ impl<C: Synced> Merged<C> {
         &mut self,
         author: &mut Author,
         wall_ms: u64,
-        (horizon, keep): (Horizon<'_>, Keep),
+        horizon: Horizon<'_>,
+        keep: Keep,
     ) -> Result<(), Error<ActorId>> {
         self.repair(author, wall_ms)?;
         let actor = self.actor_of(author)?;

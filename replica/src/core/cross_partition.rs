@@ -115,8 +115,9 @@ impl CrossJob {
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
         let (copies, tables): (_, Vec<_>) = self.shares.iter_mut().map(|(copies, table)| (copies, &*table)).unzip();
         let mut pending = PendingWrite::with_notes(self.env, self.procedures.is_watched());
-        let locate = (&*self.call.locate, self.procedures.locates_stored_names());
-        let (written, spanned) = CallSpan::new(copies, &[], locate, self.call.partitions[0]).execute(
+        let locates_stored_names = self.procedures.locates_stored_names();
+        let home = self.call.partitions[0];
+        let (written, spanned) = CallSpan::new(copies, &[], &*self.call.locate, locates_stored_names, home).execute(
             &mut Txn::across(store, &tables),
             &mut pending,
             |keys| self.procedures.call(&self.call.call, keys),
@@ -137,6 +138,17 @@ impl CrossJobResult {
     pub fn edits(&self) -> &[BTreeMap<Vec<u8>, Option<Vec<u8>>>] {
         &self.edits_by_core
     }
+}
+
+/// The partitions that a call can use.
+#[derive(Clone, Copy)]
+struct Reach<'a> {
+    /// The partition that it starts in.
+    home: PartitionId,
+    /// Finds the partitions of its keys.
+    locate: &'a Locate,
+    /// The partitions that jobs have reserved.
+    busy: &'a [PartitionId],
 }
 
 impl Core {
@@ -165,7 +177,7 @@ impl Core {
         pending.set_direct();
         let budget = cores[0].settings.job_records;
         let (outcome, spanned) =
-            Self::attempt_across(cores, (home, locate, &busy), store, (&mut pending, budget), work);
+            Self::attempt_across(cores, Reach { home, locate, busy: &busy }, store, &mut pending, budget, work);
         Self::number_batches(cores, &spanned);
         match (spanned.unavailable_partition, outcome) {
             (Some(missed), _) if !busy.contains(&missed) => Err(Declined::NeedsAllCores),
@@ -195,12 +207,13 @@ impl Core {
     /// Executes work in place, within a budget of records.
     fn attempt_across<R>(
         cores: &mut [&mut Core],
-        (home, locate, busy): (PartitionId, &Locate, &[PartitionId]),
+        reach: Reach<'_>,
         store: &dyn Store,
-        (pending, budget): (&mut PendingWrite, Option<u64>),
+        pending: &mut PendingWrite,
+        budget: Option<u64>,
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
     ) -> (Result<R, Failure>, SpanOutcome) {
-        let locate = (locate, cores[0].procedures.locates_stored_names());
+        let locates_stored_names = cores[0].procedures.locates_stored_names();
         let mut partitions = SmallVec::new();
         let mut tables = SmallVec::<[_; 2]>::new();
         for core in cores {
@@ -209,7 +222,8 @@ impl Core {
         }
         let mut txn = Txn::across(store, &tables);
         txn.set_budget(budget);
-        CallSpan::new(partitions, busy, locate, home).execute(&mut txn, pending, work)
+        CallSpan::new(partitions, reach.busy, reach.locate, locates_stored_names, reach.home)
+            .execute(&mut txn, pending, work)
     }
 
     /// Gives each core that a call has changed a new batch, and returns which those are.
@@ -272,9 +286,9 @@ impl Core {
         let budget = cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call));
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
         if budget.is_none_or(|records| call.call.len() as u64 / CALL_BYTES_PER_RECORD <= records) {
-            let reach = (call.partitions[0], &*call.locate, &busy[..]);
+            let reach = Reach { home: call.partitions[0], locate: &*call.locate, busy: &busy };
             let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
-            let (written, spanned) = Self::attempt_across(cores, reach, store, (&mut pending, budget), |keys| {
+            let (written, spanned) = Self::attempt_across(cores, reach, store, &mut pending, budget, |keys| {
                 procedures.call(&call.call, keys)
             });
             match spanned.unavailable_partition {
@@ -286,7 +300,8 @@ impl Core {
                         cores,
                         now,
                         call,
-                        (written.map(|reply| into_written(reply, pending)), &spanned),
+                        written.map(|reply| into_written(reply, pending)),
+                        &spanned,
                         store,
                     );
                 }
@@ -320,7 +335,7 @@ impl Core {
             }
             core.adopt(table.into_inner(), edits);
         }
-        let crossed = Self::commit_across(cores, now, &job.call, (outcome, &spanned), store);
+        let crossed = Self::commit_across(cores, now, &job.call, outcome, &spanned, store);
         cores.iter_mut().for_each(|core| core.recompute_usage());
         crossed
     }
@@ -330,7 +345,8 @@ impl Core {
         cores: &mut [&mut Core],
         now: Now,
         call: &CrossCall,
-        (written, spanned): (Result<Written, Failure>, &SpanOutcome),
+        written: Result<Written, Failure>,
+        spanned: &SpanOutcome,
         store: &dyn Store,
     ) -> Crossed {
         let requested = if call.quorum.need(1).on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };

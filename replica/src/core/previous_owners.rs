@@ -34,7 +34,7 @@ impl Core {
             let is_new_placement = placement != Some(view.placement);
             let between = unseen.as_ref().unwrap_or(if is_new_placement { &members } else { &NO_NODES });
             let has_changed =
-                self.previous_owners.update(partition, (were, are), between.iter().copied(), is_another_member);
+                self.previous_owners.update(partition, were, are, between.iter().copied(), is_another_member);
             if has_changed {
                 self.partitions_to_sync.insert(partition);
             }
@@ -140,7 +140,8 @@ impl PreviousOwners {
     fn update(
         &mut self,
         partition: PartitionId,
-        (were, are): (Option<&Replicas>, &Replicas),
+        were: Option<&Replicas>,
+        are: &Replicas,
         between: impl Iterator<Item = NodeId>,
         is_eligible: impl Fn(&NodeId) -> bool,
     ) -> bool {

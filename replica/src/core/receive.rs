@@ -94,12 +94,12 @@ impl Core {
             Message::Fetch(ticket, partition, key, read, digest) => {
                 self.on_fetch(turn, from, ticket, partition, &key.0, &read, digest);
             }
-            Message::FetchedSame(ticket, _) => self.on_fetched(turn, (from, Part::Owner), ticket, None),
+            Message::FetchedSame(ticket, _) => self.on_fetched(turn, from, Part::Owner, ticket, None),
             Message::FetchedState(ticket, _, state, clock) => {
-                self.on_fetched(turn, (from, Part::Owner), ticket, Some((*state, clock)));
+                self.on_fetched(turn, from, Part::Owner, ticket, Some((*state, clock)));
             }
             Message::FetchedAside(ticket, _, state) => {
-                self.on_fetched(turn, (from, Part::StandIn), ticket, state.map(|it| *it));
+                self.on_fetched(turn, from, Part::StandIn, ticket, state.map(|it| *it));
             }
             Message::FetchedNothing(ticket, _) => self.on_declined(turn, from, ticket),
             Message::Inspect(ticket, partition, key) => {
@@ -112,7 +112,7 @@ impl Core {
                 self.on_inspected(turn, from, ticket, *report);
             }
             Message::Inspected(ticket, _, report) => {
-                self.on_survey_answer(turn, partition, (from, ticket), &report.clock)
+                self.on_survey_answer(turn, partition, from, ticket, &report.clock)
             }
             Message::Clock(partition, note, clock) => self.on_clock(turn, from, partition, note, clock),
             Message::Verify(partition, comparison) => self.on_verify(turn, from, partition, *comparison),

@@ -43,7 +43,7 @@ impl Core {
             Delivery::AcknowledgeTo(to, ticket, level) => Ack { to, ticket, level },
             // This node has forwarded the write, so it counts the acknowledgements, including its own.
             Delivery::Written(ticket, level, written) => {
-                self.on_written(turn, from, (ticket, partition), written);
+                self.on_written(turn, from, ticket, partition, written);
                 Ack { to: self.me.node, ticket, level }
             }
             Delivery::Relay(rest) => {
@@ -98,7 +98,7 @@ impl Core {
 
         // A write must not show before the events that its author had seen.
         if let Some(needs) = unmet_needs
-            && self.hold_delta(turn, partition, (from, ack), (needs, &changes))
+            && self.hold_delta(turn, partition, from, ack, needs, &changes)
         {
             return;
         }

@@ -82,8 +82,9 @@ impl Core {
         {
             let max_bytes =
                 (self.settings.stream_bytes_per_s / (1_000_000 / MAX_RANGE_DELAY_US)).try_into().unwrap_or(usize::MAX);
-            let receiver = (self.receiver(turn, to), max_bytes);
-            let streamed = self.transact_or_warn(turn, partition, |p, txn| p.stream_range(txn, receiver, after));
+            let receiver = self.receiver(turn, to);
+            let streamed =
+                self.transact_or_warn(turn, partition, |p, txn| p.stream_range(txn, receiver, max_bytes, after));
             let Some((range, bytes)) = streamed else {
                 // The scrub finds the damage and starts its repair.
                 self.start_scrub();

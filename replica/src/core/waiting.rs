@@ -90,8 +90,10 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         partition: PartitionId,
-        (from, ack): (NodeId, Ack),
-        (needs, changes): (&Context, &[Change]),
+        from: NodeId,
+        ack: Ack,
+        needs: &Context,
+        changes: &[Change],
     ) -> bool {
         let (Some(local), Some(first)) = (self.partitions.get_mut(partition), changes.first()) else { return false };
         let is_full = self.waiting.held_bytes > self.waiting.held_limit_bytes.unwrap_or(HELD_LIMIT_BYTES);
@@ -307,7 +309,7 @@ impl Core {
         let own_clock = local.clock().clone();
         for node in members {
             match node == self.me.node {
-                true => self.on_survey_answer(turn, partition, (node, ticket), &own_clock),
+                true => self.on_survey_answer(turn, partition, node, ticket, &own_clock),
                 // Every release answers this with its clock.
                 false => turn.out.push(Action::Send(node, Message::Inspect(ticket, partition, ByteString::default()))),
             }
@@ -318,12 +320,15 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         partition: PartitionId,
-        answer: (NodeId, Ticket),
+        from: NodeId,
+        ticket: Ticket,
         clock: &Context,
     ) {
-        let next_round = (self.new_ticket(), turn.now.mono_ms);
-        let has_released =
-            self.transact_or_warn(turn, partition, |p, _| Ok(p.record_survey_answer(answer, clock, next_round)));
+        let new_ticket = self.new_ticket();
+        let now_ms = turn.now.mono_ms;
+        let has_released = self.transact_or_warn(turn, partition, |p, _| {
+            Ok(p.record_survey_answer(from, ticket, clock, new_ticket, now_ms))
+        });
         if has_released == Some(true) {
             self.waiting.mark_ready(partition);
         }

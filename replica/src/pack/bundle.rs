@@ -140,9 +140,11 @@ impl BundlePacker {
     #[inline]
     pub(crate) fn add_delta(
         &mut self,
-        (partition, ticket): (PartitionId, Ticket),
+        partition: PartitionId,
+        ticket: Ticket,
         recipient: Recipient<&Outcome>,
-        (delta, needs): (&mut DeltaPacker, &Residual),
+        delta: &mut DeltaPacker,
+        needs: &Residual,
     ) {
         let kind = match recipient {
             Recipient::AcksToSender => Kind::Delta,
@@ -199,7 +201,7 @@ impl BundlePacker {
     }
 
     #[inline]
-    pub(crate) fn add_check(&mut self, (partition, ticket): (PartitionId, Ticket), key: &[u8], digest: u64) {
+    pub(crate) fn add_check(&mut self, partition: PartitionId, ticket: Ticket, key: &[u8], digest: u64) {
         let start = self.items.len();
         self.items.extend_from_slice(&header(Kind::Check, partition, ticket));
         self.items.extend_from_slice(&digest.to_le_bytes());
@@ -209,18 +211,13 @@ impl BundlePacker {
     }
 
     /// Adds the answer to a read whose digest differs. Unlike a reply, it keeps its place among the deltas.
-    pub(crate) fn add_digest(
-        &mut self,
-        (partition, ticket): (PartitionId, Ticket),
-        digest: u64,
-        actors: &mut ActorTable,
-    ) {
+    pub(crate) fn add_digest(&mut self, partition: PartitionId, ticket: Ticket, digest: u64, actors: &mut ActorTable) {
         self.add(header(Kind::Digest, partition, ticket), actors, |packer| packer.array(digest.to_le_bytes()));
     }
 
     /// Adds a reply. The tickets of different cores are far apart, so a run is for one core.
     #[inline]
-    pub(crate) fn add_reply(&mut self, (partition, ticket): (PartitionId, Ticket), reply: Reply) {
+    pub(crate) fn add_reply(&mut self, partition: PartitionId, ticket: Ticket, reply: Reply) {
         let kind = match reply {
             Reply::Held(AckLevel::Memory) => Kind::InMemory,
             Reply::Held(AckLevel::Disk) => Kind::OnDisk,

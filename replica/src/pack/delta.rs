@@ -83,7 +83,7 @@ impl DeltaPacker {
 
     /// Adds a change. `write_rest` packs what follows its place.
     #[inline]
-    fn add(&mut self, tag: u8, (place, dot): (PlaceRef<'_>, Dot), write_rest: impl FnOnce(&mut Packer<'_>)) {
+    fn add(&mut self, tag: u8, place: PlaceRef<'_>, dot: Dot, write_rest: impl FnOnce(&mut Packer<'_>)) {
         let (first, last) = self.dots.get_or_insert((dot, dot.counter - 1));
         *last += 1;
         assert!(dot == Dot { counter: *last, ..*first }, "the dots of a delta are consecutive");
@@ -113,7 +113,7 @@ impl DeltaPacker {
     #[inline]
     pub(crate) fn add_plain(&mut self, change: &PlainChange<'_>) {
         let tag = change.replaced.map_or(0, |_| SEEN_DOT) | change.entry.map_or(0, |_| ENTRY);
-        self.add(tag, (change.place(), change.dot), |packer| {
+        self.add(tag, change.place(), change.dot, |packer| {
             change.replaced.iter().for_each(|dot| packer.dot(dot));
             packer.last_counter = change.dot.counter;
             change.entry.into_iter().for_each(|single| packer.plain_entry(single));
@@ -128,7 +128,7 @@ impl DeltaPacker {
         let only_dot = (seen.len() == 1).then(|| seen.dots().next()).flatten();
         let seen_tag = only_dot.map_or(if seen.is_empty() { 0 } else { SEEN_CONTEXT }, |_| SEEN_DOT);
         let entry_tag = entry.as_ref().map_or(0, |_| if change.is_patch() { ENTRY | PATCH } else { ENTRY });
-        self.add(seen_tag | entry_tag, (place.borrowed(), *dot), |packer| {
+        self.add(seen_tag | entry_tag, place.borrowed(), *dot, |packer| {
             only_dot.iter().for_each(|dot| packer.dot(dot));
             if seen_tag == SEEN_CONTEXT {
                 packer.context(seen);

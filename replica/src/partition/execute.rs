@@ -27,7 +27,7 @@ impl Partition {
         op: &WriteOp<'_>,
     ) -> Result<(Written, Vec<Change>), Failure> {
         let mut pending = PendingWrite::with_notes(op.env, op.procedures.is_watched());
-        self.write_into(txn, (key, op.write), op.procedures, &mut pending)?;
+        self.write_into(txn, key, op.write, op.procedures, &mut pending)?;
         Ok((pending.outcome, pending.changes))
     }
 
@@ -36,7 +36,8 @@ impl Partition {
     pub(crate) fn write_into(
         &mut self,
         txn: &mut Txn<'_>,
-        (key, write): (&[u8], &Write),
+        key: &[u8],
+        write: &Write,
         procedures: &dyn Procedures,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {

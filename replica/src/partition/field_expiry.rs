@@ -146,7 +146,7 @@ impl Partition {
     ) {
         let values = cell.state.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
         let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]).collect();
-        self.record_reference(&open.key, (cell.id.kind, &cell.id.name));
+        self.record_reference(&open.key, cell.id.kind, &cell.id.name);
         let seen = dots_where(&cell.state.live, is_ttl);
         self.put_field_labels(txn, open, cell, (labels, seen), pending);
     }

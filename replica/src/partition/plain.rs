@@ -184,7 +184,7 @@ impl Partition {
         key: &[u8],
         now_ms: u64,
     ) -> Result<bool, StoreError> {
-        Ok(open.is_of(key) || self.load_plain(txn, open, (key, now_ms), None)?)
+        Ok(open.is_of(key) || self.load_plain(txn, open, key, now_ms, None)?)
     }
 
     /// As [`Partition::open_plain`], and copies the value of a string if there is a place for it.
@@ -192,7 +192,8 @@ impl Partition {
         &self,
         txn: &Txn<'_>,
         open: &mut PlainKey,
-        (key, now_ms): (&[u8], u64),
+        key: &[u8],
+        now_ms: u64,
         value: Option<&mut Option<Vec<u8>>>,
     ) -> Result<bool, StoreError> {
         open.close();
@@ -260,7 +261,7 @@ impl Partition {
     #[inline]
     pub(crate) fn plain_digest(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<u64>, StoreError> {
         let mut open = PlainKey::default();
-        Ok(self.load_plain(txn, &mut open, (key, now_ms), None)?.then(|| open.digest()))
+        Ok(self.load_plain(txn, &mut open, key, now_ms, None)?.then(|| open.digest()))
     }
 
     /// As [`Partition::plain_value`], with the digest of the key.
@@ -268,11 +269,13 @@ impl Partition {
     pub(crate) fn plain_value_and_digest(
         &self,
         txn: &Txn<'_>,
-        key_and_time: (&[u8], u64),
-        cell: (CellKind, &[u8]),
+        key: &[u8],
+        now_ms: u64,
+        kind: CellKind,
+        name: &[u8],
     ) -> Result<Option<(Value, u64)>, StoreError> {
         let mut open = PlainKey::default();
-        Ok(self.plain_value(txn, &mut open, key_and_time, cell)?.map(|value| (value, open.digest())))
+        Ok(self.plain_value(txn, &mut open, key, now_ms, kind, name)?.map(|value| (value, open.digest())))
     }
 
     /// Reads the value of a cell. A key of another type has none.
@@ -281,12 +284,14 @@ impl Partition {
         &self,
         txn: &Txn<'_>,
         open: &mut PlainKey,
-        (key, now_ms): (&[u8], u64),
-        (kind, name): (CellKind, &[u8]),
+        key: &[u8],
+        now_ms: u64,
+        kind: CellKind,
+        name: &[u8],
     ) -> Result<Option<Value>, StoreError> {
         if kind == CellKind::Value {
             let mut value = None;
-            return Ok(self.load_plain(txn, open, (key, now_ms), Some(&mut value))?.then(|| (open.kind(), value)));
+            return Ok(self.load_plain(txn, open, key, now_ms, Some(&mut value))?.then(|| (open.kind(), value)));
         }
         if !self.open_plain(txn, open, key, now_ms)? {
             return Ok(None);

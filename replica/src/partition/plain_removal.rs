@@ -91,7 +91,7 @@ impl Partition {
             let path = &cells.paths[cell.path.clone()];
             if is_own {
                 let removed = Identity { id: cell.fingerprint, ..Identity::default() };
-                self.record_removed(&open.key, (cell.kind, &path[prefix.len() + 1..]), &cell.dot, removed);
+                self.record_removed(&open.key, cell.kind, &path[prefix.len() + 1..], &cell.dot, removed);
             }
             txn.remove(path);
         }

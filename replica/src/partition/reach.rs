@@ -41,7 +41,8 @@ impl<'s> CallSpan<'s> {
     pub(crate) fn new(
         partitions_by_core: SmallVec<[&'s mut Partitions; 2]>,
         busy_partitions: &'s [PartitionId],
-        (partition_of, locates_stored_names): (&'s Locate, bool),
+        partition_of: &'s Locate,
+        locates_stored_names: bool,
         home: PartitionId,
     ) -> Self {
         let (touched_partitions, unavailable_partition) = Default::default();

@@ -67,9 +67,11 @@ impl Partition {
     /// Records a member's answer. After the last one, releases the events that no member had. Returns whether it did.
     pub(crate) fn record_survey_answer(
         &mut self,
-        (from, ticket): (NodeId, Ticket),
+        from: NodeId,
+        ticket: Ticket,
         clock: &Context,
-        (new_ticket, now_ms): (Ticket, u64),
+        new_ticket: Ticket,
+        now_ms: u64,
     ) -> bool {
         let Some(survey) = self.survey.as_mut().filter(|survey| survey.ticket == ticket) else { return false };
         survey.answered.insert(from);

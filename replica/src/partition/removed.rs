@@ -238,20 +238,20 @@ impl Partition {
 
     /// Records that the next event removes the entry with this dot, or the run that begins with it.
     #[inline]
-    pub(super) fn record_removed(&mut self, key: &[u8], cell: (CellKind, &[u8]), dot: &Dot, removed: Identity) {
+    pub(super) fn record_removed(&mut self, key: &[u8], kind: CellKind, name: &[u8], dot: &Dot, removed: Identity) {
         if !self.is_private(dot) {
-            self.record(key, cell, Some(removed));
+            self.record(key, kind, name, Some(removed));
         }
     }
 
     /// Records that the next event [refers](super::references) to the values of a cell, or is a note that refers to a stream's entries.
     #[inline]
-    pub(super) fn record_reference(&mut self, key: &[u8], cell: (CellKind, &[u8])) {
-        self.record(key, cell, None);
+    pub(super) fn record_reference(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
+        self.record(key, kind, name, None);
     }
 
     #[inline]
-    fn record(&mut self, key: &[u8], (kind, name): (CellKind, &[u8]), removed: Option<Identity>) {
+    fn record(&mut self, key: &[u8], kind: CellKind, name: &[u8], removed: Option<Identity>) {
         if !self.removed.is_recording || feed::is_hidden(key) {
             return;
         }
@@ -271,10 +271,10 @@ impl Partition {
         seen: &Context,
         marks: &[Seen],
     ) {
-        let cell = (id.kind, &id.name[..]);
+        let name = &id.name[..];
         for (dot, entry) in live.iter().filter(|(dot, _)| seen.contains(dot)) {
             if let Some(removed) = Identity::of(self.id, id.kind, dot, entry) {
-                self.record_removed(key, cell, dot, removed);
+                self.record_removed(key, id.kind, name, dot, removed);
             }
         }
         for run in Run::all(live) {
@@ -284,7 +284,7 @@ impl Partition {
                 None if seen.contains(&run.last) => Identity { amount: Decimal::default(), ..run.identity(self.id) },
                 None => continue,
             };
-            self.record_removed(key, cell, &run.first, removed);
+            self.record_removed(key, id.kind, name, &run.first, removed);
         }
     }
 

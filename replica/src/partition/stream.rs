@@ -44,7 +44,8 @@ impl Partition {
     pub(crate) fn stream_range(
         &mut self,
         txn: &Txn<'_>,
-        (to, max_bytes): (Receiver, usize),
+        to: Receiver,
+        max_bytes: usize,
         after: Option<Cursor>,
     ) -> Result<(StreamedRange, usize), StoreError> {
         let page_bytes = self.next_page_bytes(to, None).min(max_bytes).max(self.limits.answer_bytes);
@@ -69,7 +70,7 @@ impl Partition {
                 continue;
             }
             let (state, last_cell) =
-                self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), (&mut bytes, page_bytes))?;
+                self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), &mut bytes, page_bytes)?;
             keys.push(state);
             upto = Some(Cursor { key: ByteString(key.to_vec()), cell: last_cell });
             if bytes >= page_bytes {
@@ -133,7 +134,8 @@ impl Partition {
         txn: &Txn<'_>,
         key: &[u8],
         from: Option<&CellId>,
-        (bytes, page_bytes): (&mut usize, usize),
+        bytes: &mut usize,
+        page_bytes: usize,
     ) -> Result<(KeyState, Option<CellId>), StoreError> {
         let open = self.open(txn, key)?;
         let mut cells = Vec::new();

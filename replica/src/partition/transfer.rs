@@ -103,7 +103,8 @@ impl Partition {
         txn: &mut Txn<'_>,
         source: NodeId,
         range: Box<StreamedRange>,
-        (needs, now_ms): (&Context, u64),
+        needs: &Context,
+        now_ms: u64,
     ) -> bool {
         let is_next = |stream: &&mut InboundStream| stream.source == source && stream.cursor == range.after;
         let Some(stream) = self.catch_up.inbound_stream.as_mut().filter(is_next) else { return false };

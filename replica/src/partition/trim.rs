@@ -22,7 +22,8 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        (kind, kept): (CellKind, &[ByteString]),
+        kind: CellKind,
+        kept: &[ByteString],
         pending: &mut PendingWrite,
     ) -> Result<bool, StoreError> {
         let cells_before = open.record.live_cells_by_kind.of(kind);

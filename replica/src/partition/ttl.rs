@@ -87,7 +87,7 @@ impl Partition {
         let values = string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
         let mut labels: Vec<_> = values.flat_map(ttl_dots).map(Label::ValueTtl).collect();
         if !labels.is_empty() {
-            self.record_reference(&open.key, (CellKind::Value, b""));
+            self.record_reference(&open.key, CellKind::Value, b"");
         }
         let is_counter = string.iter().any(|(dot, entry)| number::is_increment(dot, entry));
         if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
@@ -105,7 +105,8 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        (values, ms): (&[Dot], u64),
+        values: &[Dot],
+        ms: u64,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         if !pending.env.allows_per_value_ttls {

@@ -296,7 +296,7 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
                     return drop(started.send(Err(error)));
                 }
                 let ready = started.clone();
-                let running = event_loop::run(index, (node, shards), inbox, connection::accept_any, move || {
+                let running = event_loop::run(index, node, shards, inbox, connection::accept_any, move || {
                     drop(ready.send(Ok(())))
                 });
                 // As a task of its own, the stop is not polled in each turn of the worker.

@@ -78,9 +78,10 @@ impl<T: Storage, C: Content> Device<T, C> {
         let (forks, replaced) = ([(*self.durable.actor(), deferral.last_dot + 1)].into(), &deferral.replaced);
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
         let ours = Ours { state, history, unsent: Vec::new(), replaced };
-        let (rebased, findings) = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
+        let ((rebased, rebased_version), findings) =
+            ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
         self.durable.take_log(stored.durable);
-        self.replace(rebased, (actor, stored.note), false)?;
+        self.replace(rebased, rebased_version, actor, stored.note, false)?;
         *self.durable.findings() = findings;
         Ok(true)
     }
@@ -110,7 +111,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         let replaced = &[C::clone(base.durable.state())];
         let apart = Ours { state: other.durable.state(), history, unsent: unsent.collect(), replaced };
         let forks = apart.forks(&state, &version);
-        let (merged, findings) = if forks.is_empty() {
+        let ((merged, merged_version), findings) = if forks.is_empty() {
             let mut findings = Findings::default();
             findings.observe_state(apart.state, &state);
             findings.observe_state(&state, apart.state);
@@ -126,7 +127,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             note.lives.clone_from(&other.note.lives);
         }
         self.link = None;
-        self.replace(merged, (actor, note), false)?;
+        self.replace(merged, merged_version, actor, note, false)?;
         *self.durable.findings() = findings;
         Ok(())
     }

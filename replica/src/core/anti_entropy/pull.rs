@@ -85,7 +85,7 @@ impl Core {
         let has_more = matches!(&page, Page::Missing(missing) if missing.more);
         let is_expected = self.transact_or_warn(turn, partition, |local, txn| match page {
             Page::Missing(missing) => Ok(local.receive_missing(txn, from, missing, needs)),
-            Page::Range(range) => Ok(local.receive_range(txn, from, range, (needs, now_ms))),
+            Page::Range(range) => Ok(local.receive_range(txn, from, range, needs, now_ms)),
         });
         if is_expected != Some(true) {
             return;

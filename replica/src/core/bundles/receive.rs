@@ -155,7 +155,7 @@ impl Core {
         } else {
             // The digest follows the deltas that are on their way, so the sender can read again and compare.
             self.bundles.add(sender, partition, |bundle, delta| {
-                bundle.add_digest((partition, item.ticket), own_digest, &mut delta.actors);
+                bundle.add_digest(partition, item.ticket, own_digest, &mut delta.actors);
             });
             self.bundles.send_if_full(turn.out);
         }

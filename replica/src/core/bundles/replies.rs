@@ -60,7 +60,7 @@ impl Core {
         if bundle.len() == 0 {
             self.bundles.open.push(to);
         }
-        bundle.add_reply((partition, ticket), reply);
+        bundle.add_reply(partition, ticket, reply);
         if bundle.len() >= FULL_BYTES {
             self.bundles.send(turn.out);
         }

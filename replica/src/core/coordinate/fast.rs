@@ -207,7 +207,7 @@ impl Core {
             // The request may have been promoted, which keeps its ticket.
             match reply {
                 Reply::Held(level) => self.on_write_ack(turn, from, ticket, level, None),
-                Reply::Matches => self.on_fetched(turn, (from, Part::Owner), ticket, None),
+                Reply::Matches => self.on_fetched(turn, from, Part::Owner, ticket, None),
             }
         }
     }

@@ -53,7 +53,7 @@ fn sample() -> (Bundle, Vec<Message>) {
     let (mut bundle, mut delta) = (BundlePacker::default(), DeltaPacker::default());
     let (all, needs) = (changes(10), Residual::from(Context::from_iter([dot(3, 1)])));
     all.iter().for_each(|change| delta.add_change(change));
-    bundle.add_delta((partition(1), Ticket(1)), Recipient::AcksToSender, (&mut delta, &needs));
+    bundle.add_delta(partition(1), Ticket(1), Recipient::AcksToSender, &mut delta, &needs);
     let mut messages =
         vec![Message::OrderedDelta(partition(1), Delivery::Acknowledge(Ticket(1), AckLevel::Memory), needs, all)];
 
@@ -67,7 +67,7 @@ fn sample() -> (Bundle, Vec<Message>) {
         (Recipient::AcksTo(third), Delivery::AcknowledgeTo(third, Ticket(2), AckLevel::Memory)),
         (Recipient::Forwarder(&outcome, Some(AckLevel::Disk)), Delivery::Written(Ticket(2), AckLevel::Memory, written)),
     ] {
-        bundle.add_delta((partition(2), Ticket(2)), recipient, (&mut delta, &Residual::default()));
+        bundle.add_delta(partition(2), Ticket(2), recipient, &mut delta, &Residual::default());
         messages.push(Message::OrderedDelta(partition(2), delivery, Residual::default(), one.clone()));
     }
 
@@ -76,7 +76,7 @@ fn sample() -> (Bundle, Vec<Message>) {
     let read = request(Operation::Read(Read::Cells(vec![CellId::value()])));
     bundle.add_request(Ticket(3), &write, None, &mut delta.actors);
     bundle.add_request(Ticket(4), &read, Some(77), &mut delta.actors);
-    bundle.add_check((partition(2), Ticket(5)), b"cart", 78);
+    bundle.add_check(partition(2), Ticket(5), b"cart", 78);
     messages.extend([
         Message::ForwardWrite(Ticket(3), write),
         Message::ForwardRead(Ticket(4), read, 77),
@@ -84,7 +84,7 @@ fn sample() -> (Bundle, Vec<Message>) {
     ]);
     for reply in [Reply::Held(AckLevel::Memory), Reply::Held(AckLevel::Disk), Reply::Matches] {
         for ticket in [Ticket(6), Ticket(9)] {
-            bundle.add_reply((partition(1), ticket), reply);
+            bundle.add_reply(partition(1), ticket, reply);
             messages.push(reply.to_message(ticket, partition(1)));
         }
     }
@@ -125,7 +125,7 @@ fn reply_takes_one_byte_and_a_distant_or_earlier_ticket_starts_a_run() {
     let tickets = [1_000, 1_001, 1_256, 1_512, 1_511, 1_511, u64::MAX];
     let grown = tickets.map(|ticket| {
         let before = bundle.len();
-        bundle.add_reply((partition(0), Ticket(ticket)), Reply::Matches);
+        bundle.add_reply(partition(0), Ticket(ticket), Reply::Matches);
         bundle.len() - before
     });
     assert_eq!(grown, [15, 1, 1, 15, 15, 15, 15]);
@@ -137,7 +137,7 @@ fn reply_takes_one_byte_and_a_distant_or_earlier_ticket_starts_a_run() {
 fn delta_that_runs_past_the_last_counter_is_damaged() {
     let (mut bundle, mut delta) = (BundlePacker::default(), DeltaPacker::default());
     changes(MAX_RUN_EVENTS)[..2].iter().for_each(|change| delta.add_change(change));
-    bundle.add_delta((partition(0), Ticket(1)), Recipient::AcksToSender, (&mut delta, &Residual::default()));
+    bundle.add_delta(partition(0), Ticket(1), Recipient::AcksToSender, &mut delta, &Residual::default());
     assert_eq!(bundle.take(&delta.actors).unwrap().to_messages(sender()), []);
 }
 

@@ -17,7 +17,7 @@ impl Keys<'_, '_> {
         // A field has its TTL in its cell, and an index of its own.
         if CellKind::COLLECTIONS.contains(&kind) && kind != CellKind::Field {
             self.change(key, Target::Cell(&CellId { kind, name: Vec::new() }), |partition, txn, open, own| {
-                partition.trim(txn, open, (kind, kept), own).map(|trimmed| is_done = trimmed)
+                partition.trim(txn, open, kind, kept, own).map(|trimmed| is_done = trimmed)
             })?;
         }
         Ok(is_done)

@@ -128,7 +128,7 @@ impl Keys<'_, '_> {
                 return Ok(());
             }
         }
-        self.partitions.current_mut().record_reference(&stored, (CellKind::Note, note));
+        self.partitions.current_mut().record_reference(&stored, CellKind::Note, note);
         Ok(())
     }
 

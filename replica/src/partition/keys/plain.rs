@@ -92,7 +92,7 @@ impl Keys<'_, '_> {
         let stored = self.locate(key)?;
         if let Ok(mut open) = self.open_key.try_borrow_mut()
             && let Some(found) =
-                self.partitions.current().plain_value(self.txn, &mut open, (&stored, self.now_ms()), (kind, name))?
+                self.partitions.current().plain_value(self.txn, &mut open, &stored, self.now_ms(), kind, name)?
         {
             let bytes = found.1.as_ref().map_or(0, |value| CELL_BYTES + name.len() + value.len());
             return self.memory_meter.charge(bytes).map(|()| found);
@@ -206,7 +206,7 @@ impl Keys<'_, '_> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
-        if self.write_plain(key, |plain| Ok(plain.put_new((kind, &name), value)))?.is_some() {
+        if self.write_plain(key, |plain| Ok(plain.put_new(kind, &name, value)))?.is_some() {
             return Ok(());
         }
         let mut own = self.begin_write()?;

@@ -112,7 +112,7 @@ impl Keys<'_, '_> {
     /// As [`Keys::write`].
     pub fn expire_only(&mut self, key: &[u8], values: &[Dot], at_ms: u64) -> Result<(), Failure> {
         self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
-            partition.set_ttl_of(txn, open, (values, at_ms), own)
+            partition.set_ttl_of(txn, open, values, at_ms, own)
         })
     }
 

@@ -267,8 +267,8 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
                 continue;
             }
             let mut bundle = BundlePacker::default();
-            let about = (packed_copy.partition.id, Ticket(1));
-            bundle.add_delta(about, Recipient::AcksToSender, (&mut delta, &Default::default()));
+            let partition = packed_copy.partition.id;
+            bundle.add_delta(partition, Ticket(1), Recipient::AcksToSender, &mut delta, &Default::default());
             let bundle = bundle.take(&delta.actors).unwrap();
             let mut items = bundle.items();
             let mut changes = items.take_next().unwrap().unwrap().delta(&items.actors).unwrap().changes;

@@ -177,15 +177,15 @@ impl<'w, 's> PlainWrite<'w, 's> {
     }
 
     #[inline]
-    fn record_removed(&mut self, cell: (CellKind, &[u8]), dot: &Dot, fingerprint: u64) {
-        self.partition.record_removed(self.key, cell, dot, Identity { id: fingerprint, ..Identity::default() });
+    fn record_removed(&mut self, kind: CellKind, name: &[u8], dot: &Dot, fingerprint: u64) {
+        self.partition.record_removed(self.key, kind, name, dot, Identity { id: fingerprint, ..Identity::default() });
     }
 
     /// Records that the next event removes the key's string and its TTL.
     #[inline]
     fn record_removed_string(&mut self) {
         if let Some((dot, _)) = self.open.value {
-            self.record_removed((CellKind::Value, b""), &dot, self.open.fingerprint);
+            self.record_removed(CellKind::Value, b"", &dot, self.open.fingerprint);
         }
         self.record_removed_ttl();
     }
@@ -195,7 +195,8 @@ impl<'w, 's> PlainWrite<'w, 's> {
         if let Some(ttl) = self.open.ttl {
             self.partition.record_removed(
                 self.key,
-                (CellKind::Deadline, b""),
+                CellKind::Deadline,
+                b"",
                 &ttl.dot,
                 Identity::of_ttl(ttl.fingerprint, ttl.ms),
             );
@@ -213,14 +214,15 @@ impl<'w, 's> PlainWrite<'w, 's> {
     #[inline]
     fn replace<'p>(
         &mut self,
-        cell: (CellKind, &[u8]),
+        kind: CellKind,
+        name: &[u8],
         replaced: Option<Dot>,
         new: Option<Payload<'p>>,
     ) -> Option<Single<'p>> {
         let dot = self.partition.mint();
         let at = self.pending.env.timestamp;
         let single = new.map(|payload| Single { dot, at, payload });
-        let change = PlainChange { key: self.key, cell, dot, replaced, entry: single.as_ref() };
+        let change = PlainChange { key: self.key, cell: (kind, name), dot, replaced, entry: single.as_ref() };
         self.pending.push_plain(&change);
         self.add_event(dot, change.place());
         single
@@ -228,7 +230,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
 
     /// Stores a cell whose path is in the buffer, or removes it.
     #[inline]
-    fn store_cell(&mut self, (kind, name): (CellKind, &[u8]), old: &OldCell, new: Option<&Single<'_>>) -> Stored {
+    fn store_cell(&mut self, kind: CellKind, name: &[u8], old: &OldCell, new: Option<&Single<'_>>) -> Stored {
         let PlainKey { buffer, head, .. } = self.open;
         head.digest ^= dot_digest((kind, name), [old.dot.as_ref(), new.map(|single| &single.dot)]);
         head.cell_count = (head.cell_count + u64::from(new.is_some())).saturating_sub(old.dot.is_some().into());
@@ -363,7 +365,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             self.remove_all();
             replaced = None;
         }
-        let new = self.replace((CellKind::Value, b""), replaced, Some(Payload::Value(value)));
+        let new = self.replace(CellKind::Value, b"", replaced, Some(Payload::Value(value)));
         if had_ttl || expiry_ms.is_some() {
             // A new TTL names the value's dot, so that it does not expire a concurrent sibling.
             let label = new.map(|single| Label::ValueTtl(single.dot));
@@ -383,7 +385,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             self.remove_all();
             self.replace_ttl(None, None);
         } else {
-            self.replace((CellKind::Value, b""), Some(old), None);
+            self.replace(CellKind::Value, b"", Some(old), None);
         }
         self.save(Some(old), None);
         Some(Applied::changed(1))

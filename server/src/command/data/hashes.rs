@@ -14,7 +14,7 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{add_integer, read_kind, read_slice, read_value, write};
+use crate::command::requests::{Indexes, add_integer, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -123,7 +123,7 @@ fn with_field(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, reply: 
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
-    read_value(via, node, (arguments.get(1), CellKind::Field, arguments.get(2)), reply)
+    read_value(via, node, arguments.get(1), CellKind::Field, arguments.get(2), reply)
 }
 
 fn hget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -159,7 +159,7 @@ fn with_all<T: 'static>(
     item: fn(&[u8], &[u8]) -> T,
     reply: fn(Vec<T>) -> Reply,
 ) -> Step {
-    read_slice(via, node, (arguments.get(1), CellKind::Field), (0, -1), item, reply)
+    read_slice(via, node, arguments.get(1), CellKind::Field, Indexes::ALL, item, reply)
 }
 
 fn hgetall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

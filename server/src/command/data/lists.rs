@@ -10,7 +10,7 @@ use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::limits::check_name;
 use crate::command::requests::read_kind;
-use crate::command::requests::read_slice;
+use crate::command::requests::{Indexes, read_slice};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -275,8 +275,9 @@ fn lrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     read_slice(
         via,
         node,
-        (arguments.get(1), CellKind::Item),
-        (from, to),
+        arguments.get(1),
+        CellKind::Item,
+        Indexes { from, to },
         |_, element| Reply::copied(element),
         Reply::Array,
     )

@@ -12,7 +12,7 @@ use crate::acl::Access;
 use crate::command::data::operands::{self, members_of};
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{RequestOptions, read_kind, read_slice, read_value, write};
+use crate::command::requests::{Indexes, RequestOptions, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -98,7 +98,15 @@ pub(super) fn remove_members(arguments: &Arguments<'_>, via: Via<'_>, node: &Nod
 }
 
 fn smembers(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    read_slice(via, node, (arguments.get(1), CellKind::Member), (0, -1), |member, _| Reply::copied(member), Reply::Set)
+    read_slice(
+        via,
+        node,
+        arguments.get(1),
+        CellKind::Member,
+        Indexes::ALL,
+        |member, _| Reply::copied(member),
+        Reply::Set,
+    )
 }
 
 fn is_member(cell: Option<&CellState>) -> Reply {
@@ -109,8 +117,9 @@ fn sismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step 
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
-    let member = (arguments.get(1), CellKind::Member, arguments.get(2));
-    read_value(via, node, member, |value| Reply::Integer(value.is_some().into()))
+    read_value(via, node, arguments.get(1), CellKind::Member, arguments.get(2), |value| {
+        Reply::Integer(value.is_some().into())
+    })
 }
 
 fn smismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

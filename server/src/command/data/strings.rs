@@ -163,7 +163,7 @@ pub(super) fn with_value(
     node: &Node,
     reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
 ) -> Step {
-    read_value(via, node, (arguments.get(1), CellKind::Value, b""), reply)
+    read_value(via, node, arguments.get(1), CellKind::Value, b"", reply)
 }
 
 /// As [`with_value`], for a reply about a part of the value. The command goes to the value, rather than the value to the command.

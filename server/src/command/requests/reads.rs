@@ -171,7 +171,9 @@ pub(crate) fn read_kind(
 pub(crate) fn read_value(
     via: Via<'_>,
     node: &Node,
-    (key, kind, name): (&[u8], CellKind, &[u8]),
+    key: &[u8],
+    kind: CellKind,
+    name: &[u8],
     reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
 ) -> Step {
     if let Err(refused) = check_name(node, key) {
@@ -183,7 +185,7 @@ pub(crate) fn read_value(
         Via::Session(session) => {
             match direct::read(session, node, key, Exposure::Values, |keys| keys.value(key, kind, name)) {
                 Some(found) => found,
-                None => return send_value_read(session, node, (key, kind, name), Box::new(reply)),
+                None => return send_value_read(session, node, key, kind, name, Box::new(reply)),
             }
         }
     };
@@ -196,12 +198,7 @@ pub(crate) fn read_value(
     }
 }
 
-fn send_value_read(
-    session: &Session,
-    node: &Node,
-    (key, kind, name): (&[u8], CellKind, &[u8]),
-    reply: ValueReply,
-) -> Step {
+fn send_value_read(session: &Session, node: &Node, key: &[u8], kind: CellKind, name: &[u8], reply: ValueReply) -> Step {
     let read = Operation::Read(Read::Cells(vec![CellId { kind, name: name.to_vec() }]));
     let read_request = Box::new(values_only(request(session, node, key, read)));
     let short = Short::Value(kind, reply);
@@ -237,12 +234,25 @@ pub(crate) fn read_on_keys(
     }
 }
 
+/// An inclusive range of indexes. A negative one counts from the end.
+#[derive(Clone, Copy)]
+pub(crate) struct Indexes {
+    pub(crate) from: i64,
+    pub(crate) to: i64,
+}
+
+impl Indexes {
+    /// The whole collection.
+    pub(crate) const ALL: Self = Self { from: 0, to: -1 };
+}
+
 /// Reads the cells between two indexes of a collection that must have type `kind`. `item` gets the name and the value of each.
 pub(crate) fn read_slice<T: 'static>(
     via: Via<'_>,
     node: &Node,
-    (key, kind): (&[u8], CellKind),
-    (from, to): (i64, i64),
+    key: &[u8],
+    kind: CellKind,
+    Indexes { from, to }: Indexes,
     item: fn(&[u8], &[u8]) -> T,
     reply: fn(Vec<T>) -> Reply,
 ) -> Step {

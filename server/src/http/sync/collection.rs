@@ -74,7 +74,7 @@ async fn serve(device: &Device, handle: Handle, Follow { prefix, cursor }: &Foll
     let grant = format!("{:08x}", crc32fast::hash(rights.to_string().as_bytes()));
     let mut from = cursor.as_deref().and_then(|cursor| cursor.strip_prefix(&grant)).unwrap_or("-");
     loop {
-        let Err(reply) = follow(device, handle, prefix, (&grant, from)).await;
+        let Err(reply) = follow(device, handle, prefix, &grant, from).await;
         let is_transient = is_transient(&reply);
         let why = if let Reply::Error(why) = reply { why } else { String::new() };
         match why.split(' ').next() {
@@ -90,7 +90,8 @@ async fn follow(
     device: &Device,
     handle: Handle,
     prefix: &str,
-    (grant, from): (&str, &str),
+    grant: &str,
+    from: &str,
 ) -> Result<std::convert::Infallible, Reply> {
     let keys = (Namespace::default(), prefix.as_bytes());
     let mut reader = FeedReader::open(keys, from.as_bytes(), true, &device.node).await?;

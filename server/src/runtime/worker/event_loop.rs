@@ -39,7 +39,8 @@ const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 /// Runs a worker on this thread until the process ends.
 pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     index: usize,
-    (node, shards): (Arc<Node>, Shards),
+    node: Arc<Node>,
+    shards: Shards,
     mut inbox: UnboundedReceiver<ToWorker>,
     serve: Serve<F>,
     ready: impl FnOnce(),

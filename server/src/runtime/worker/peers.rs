@@ -85,8 +85,8 @@ impl Worker {
         let mut at = Instant::now();
         for message in messages {
             match message {
-                Message::Bundle(bundle) => self.handle_bundle(from, &bundle, (&mut at, arrived_at), delay),
-                message => self.handle_message(from, message, (&mut at, arrived_at), delay),
+                Message::Bundle(bundle) => self.handle_bundle(from, &bundle, &mut at, arrived_at, delay),
+                message => self.handle_message(from, message, &mut at, arrived_at, delay),
             }
         }
         // Also for deferred requests: the replies that free memory here use the same credit.
@@ -98,7 +98,8 @@ impl Worker {
         &mut self,
         from: NodeId,
         message: Message,
-        (at, arrived_at): (&mut Instant, Instant),
+        at: &mut Instant,
+        arrived_at: Instant,
         delay: TransitDelay,
     ) {
         if !message.is_request() {
@@ -117,7 +118,8 @@ impl Worker {
         &mut self,
         from: NodeId,
         bundle: &Bundle,
-        (at, arrived_at): (&mut Instant, Instant),
+        at: &mut Instant,
+        arrived_at: Instant,
         delay: TransitDelay,
     ) {
         let node = Arc::clone(&self.node);
@@ -141,7 +143,7 @@ impl Worker {
             let received =
                 self.in_turn(self.now_at(*at), None, |turn| turn.receive(from, &mut items, waited_ms, &mut admits));
             let Some(message) = received.flatten() else { return };
-            self.handle_message(from, message, (at, arrived_at), delay);
+            self.handle_message(from, message, at, arrived_at, delay);
         }
     }
 

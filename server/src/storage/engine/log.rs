@@ -133,7 +133,8 @@ impl Log {
     pub(super) fn open(
         folder: &Path,
         ledger: Arc<Ledger>,
-        (checkpointed, required): (u64, u64),
+        checkpointed: u64,
+        required: u64,
     ) -> Result<(Self, Replaying), EngineError> {
         let store_id = ledger.entry().store_id;
         let Replayed { mut segments, changes, last: last_batch } = replay(folder, store_id, checkpointed, required)?;

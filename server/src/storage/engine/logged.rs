@@ -63,7 +63,7 @@ impl Logged {
         let info = checked.batch_info();
         let checked = Arc::new(checked);
         let required = ledger.entry().last_required().max(info.synced);
-        let (log, changes) = Log::open(folder, ledger, (info.number, required))?;
+        let (log, changes) = Log::open(folder, ledger, info.number, required)?;
         let this = Self {
             folder: folder.to_owned(),
             tables: LongKeys::wrap(Arc::clone(&checked) as Arc<dyn Engine>),

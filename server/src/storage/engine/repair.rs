@@ -137,7 +137,7 @@ fn copy_readable(
     if let Some(last) = checkpointed.filter(|last| !entry.has_log && *last < required) {
         loss.other.push(format!("{} at the end", MissingBatches::between(last, required)));
     }
-    replay::salvage(path, (checkpointed, if entry.has_log { required } else { 0 }), wanted, &mut changes, loss)?;
+    replay::salvage(path, checkpointed, if entry.has_log { required } else { 0 }, wanted, &mut changes, loss)?;
     copy(old.as_ref(), tables.as_ref(), new.checked(), wanted, loss)?;
     let Replaying { records: changes, replay } = changes;
     loss.kept += changes.edits().filter(|(key, value)| value.is_some() && new.get(key) == Ok(None)).count() as u64;

@@ -70,7 +70,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Takes the node's state, and writes what only this device has on top of it as a new actor.
     pub(super) fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
         let actor = self.durable.new_actor().map_err(SyncError::from)?;
-        let (rebased, findings) = if self.has_unwanted_initial(&version, link) {
+        let ((rebased, rebased_version), findings) = if self.has_unwanted_initial(&version, link) {
             // The initial values are dropped, and the device has no other edit to keep.
             ((theirs, version.clone()), Findings::default())
         } else {
@@ -83,7 +83,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             ours.onto(theirs, version.clone(), actor)
         };
         let note = Note { confirmed: 0, ..self.note.clone() };
-        self.replace(rebased, (actor, note), false).map_err(SyncError::from)?;
+        self.replace(rebased, rebased_version, actor, note, false).map_err(SyncError::from)?;
         *self.durable.findings() = findings;
         self.confirmed = self.count_own(&version);
 

@@ -89,7 +89,7 @@ impl Core {
         // A call without a key may read any.
         let may_read = !request.key.is_empty() && self.unflushed_batch_of(partition).is_none();
         let Some(asked) = asked.filter(|_| may_read) else { return Err(request) };
-        let Some((result, digest)) = self.read_own_copy(turn, caller, (partition, &request.key), read) else {
+        let Some((result, digest)) = self.read_own_copy(turn, caller, partition, &request.key, read) else {
             return Err(request);
         };
         if coordinates && needed == 1 {
@@ -103,7 +103,7 @@ impl Core {
             false => self.set_forwarded_timeout(turn, &mut request),
         };
         self.bundles.add(owners.member(asked), partition, |bundle, delta| match coordinates {
-            true => bundle.add_check((partition, ticket), &request.key, digest),
+            true => bundle.add_check(partition, ticket, &request.key, digest),
             false => bundle.add_request(ticket, &request, Some(digest), &mut delta.actors),
         });
         self.bundles.send_if_full(turn.out);
@@ -124,7 +124,8 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         caller: Caller,
-        (partition, key): (PartitionId, &[u8]),
+        partition: PartitionId,
+        key: &[u8],
         read: &Read,
     ) -> Option<(LocalResult, u64)> {
         let now_ms = turn.now.wall_ms;
@@ -133,7 +134,7 @@ impl Core {
         {
             let local = self.partitions.get(partition)?;
             let txn = Txn::new(turn.store, &self.table);
-            let (value, digest) = local.plain_value_and_digest(&txn, (key, now_ms), (id.kind, &id.name)).ok()??;
+            let (value, digest) = local.plain_value_and_digest(&txn, key, now_ms, id.kind, &id.name).ok()??;
             let bytes = CELL_BYTES + id.name.len() + value.1.as_ref().map_or(0, Vec::len);
             (bytes <= local.limits.request_bytes).then_some(())?;
             return Some((LocalResult(Held::Value(value), self.read_budget.reserve_if_large(bytes)), digest));
@@ -190,7 +191,8 @@ impl Core {
     pub(in crate::core) fn on_checked(
         &mut self,
         turn: &mut TurnState<'_>,
-        (from, role): (NodeId, Part),
+        from: NodeId,
+        role: Part,
         ticket: Ticket,
         clock: Option<&Context>,
     ) -> bool {
@@ -244,7 +246,7 @@ impl Core {
             }
             *asked |= 1 << position;
             self.bundles.add(member, *partition, |bundle, _| {
-                bundle.add_check((*partition, ticket), &read.request.key, read.digest);
+                bundle.add_check(*partition, ticket, &read.request.key, read.digest);
             });
         }
         self.bundles.send_if_full(turn.out);

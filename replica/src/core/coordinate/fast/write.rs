@@ -71,7 +71,7 @@ impl Core {
                 None => 0,
             };
             txn.check_budget(call_records)?;
-            local.write_into(txn, (&request.key, write), &*procedures, &mut pending)
+            local.write_into(txn, &request.key, write, &*procedures, &mut pending)
         });
         let delta = pending.delta.take().expect("a write keeps its packer");
 
@@ -139,7 +139,7 @@ impl Core {
                     Recipient::Forwarder(&outcome, None)
                 };
                 self.bundles.add(member, partition, |bundle, delta| {
-                    bundle.add_delta((partition, ticket), recipient, (delta, &needs));
+                    bundle.add_delta(partition, ticket, recipient, delta, &needs);
                 });
             }
             if !is_durable {
@@ -153,7 +153,7 @@ impl Core {
         for position in owners.others() {
             let member = owners.member(position);
             self.bundles.add(member, partition, |bundle, delta| {
-                bundle.add_delta((partition, ticket), Recipient::AcksToSender, (delta, &needs));
+                bundle.add_delta(partition, ticket, Recipient::AcksToSender, delta, &needs);
             });
         }
         self.bundles.send_if_full(turn.out);

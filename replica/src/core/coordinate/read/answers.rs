@@ -15,12 +15,13 @@ impl Core {
     pub(in crate::core) fn on_fetched(
         &mut self,
         turn: &mut TurnState<'_>,
-        (from, claimed_role): (NodeId, Part),
+        from: NodeId,
+        claimed_role: Part,
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
         // A read of the fast path handles its own answers.
-        if self.on_checked(turn, (from, claimed_role), ticket, state.as_ref().map(|(_, clock)| clock)) {
+        if self.on_checked(turn, from, claimed_role, ticket, state.as_ref().map(|(_, clock)| clock)) {
             return;
         }
         let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };

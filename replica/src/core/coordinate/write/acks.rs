@@ -59,7 +59,8 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         from: NodeId,
-        (ticket, partition): (Ticket, PartitionId),
+        ticket: Ticket,
+        partition: PartitionId,
         mut written: Box<Written>,
     ) {
         self.promote(turn, ticket);

@@ -45,7 +45,7 @@ impl PlainWrite<'_, '_> {
                 break;
             }
             let mut is_repeated = false;
-            let found = self.find_cell((kind, name), |partition, old| {
+            let found = self.find_cell(kind, name, |partition, old| {
                 is_repeated = matches!(kind, CellKind::Member | CellKind::Score)
                     && new == Some(old.payload)
                     && partition.is_unobserved(&old.dot);
@@ -58,7 +58,7 @@ impl PlainWrite<'_, '_> {
                 self.pending.repeat(self.partition.id, same);
             } else if old.dot.is_some() || new.is_some() {
                 changed += u64::from(old.dot.is_some() != new.is_some());
-                self.change_cell((kind, name), &old, new);
+                self.change_cell(kind, name, &old, new);
                 is_edited = true;
             }
         }
@@ -70,13 +70,13 @@ impl PlainWrite<'_, '_> {
 
     /// Adds a cell that cannot exist yet.
     #[inline]
-    pub(in crate::partition) fn put_new(&mut self, cell @ (kind, name): (CellKind, &[u8]), value: &[u8]) -> Option<()> {
+    pub(in crate::partition) fn put_new(&mut self, kind: CellKind, name: &[u8], value: &[u8]) -> Option<()> {
         if !matches!(kind, CellKind::Item | CellKind::Entry) || !self.is_collection(kind) {
             return None;
         }
         self.open.cell_path(kind, name);
         let old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
-        self.change_cell(cell, &old, Some(Payload::Value(value)));
+        self.change_cell(kind, name, &old, Some(Payload::Value(value)));
         self.save(None, None);
         self.count(Applied::changed(1));
         Some(())
@@ -98,7 +98,7 @@ impl PlainWrite<'_, '_> {
         for (name, value) in cells {
             self.open.cell_path(kind, name);
             let payload = if kind == CellKind::Member { Payload::Member } else { Payload::Value(value) };
-            self.change_cell((kind, name), &old, Some(payload));
+            self.change_cell(kind, name, &old, Some(payload));
             // No replica is sent these events, so the first stands for all.
             self.pending.is_direct |= self.partition.is_alone();
         }
@@ -142,7 +142,8 @@ impl PlainWrite<'_, '_> {
     #[inline]
     pub(super) fn find_cell(
         &mut self,
-        (kind, name): (CellKind, &[u8]),
+        kind: CellKind,
+        name: &[u8],
         accept: impl FnOnce(&Partition, &Single<'_>) -> bool,
     ) -> Result<Option<OldCell>, StoreError> {
         let partition = &*self.partition;
@@ -165,31 +166,26 @@ impl PlainWrite<'_, '_> {
     }
 
     /// Replaces a cell of a collection, whose path is in the buffer.
-    pub(super) fn change_cell(&mut self, cell: (CellKind, &[u8]), old: &OldCell, new: Option<Payload<'_>>) {
+    pub(super) fn change_cell(&mut self, kind: CellKind, name: &[u8], old: &OldCell, new: Option<Payload<'_>>) {
         // A tally continues its predecessor, so it removes nothing.
         if let Some(dot) = &old.dot
             && !matches!(new, Some(Payload::Tally(_)))
         {
-            self.record_removed(cell, dot, old.fingerprint);
+            self.record_removed(kind, name, dot, old.fingerprint);
         }
-        let single = self.replace(cell, old.dot, new);
-        self.store_in_collection(cell, old, single.as_ref());
+        let single = self.replace(kind, name, old.dot, new);
+        self.store_in_collection(kind, name, old, single.as_ref());
     }
 
     /// Stores a cell of a collection, whose path is in the buffer, or removes it.
     #[inline]
-    pub(super) fn store_in_collection(
-        &mut self,
-        cell @ (kind, name): (CellKind, &[u8]),
-        old: &OldCell,
-        new: Option<&Single<'_>>,
-    ) {
+    pub(super) fn store_in_collection(&mut self, kind: CellKind, name: &[u8], old: &OldCell, new: Option<&Single<'_>>) {
         let indexes = self.partition.caches.rank_indexes.get_mut();
         if indexes.may_have(self.key) {
             let sort_key = new.and_then(|single| sort_key(kind, single)).unwrap_or(SortKey::Unranked);
             indexes.update(self.key, kind, name, old.sort_key, sort_key);
         }
-        self.store_cell(cell, old, new);
+        self.store_cell(kind, name, old, new);
         if kind == CellKind::Note {
             return;
         }

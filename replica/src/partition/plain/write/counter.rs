@@ -23,7 +23,7 @@ impl PlainWrite<'_, '_> {
         if number.is_none() {
             return Ok(None);
         }
-        // A large removal skips reading its records unless the key may hold a counter.
+        // In a cluster, a large removal must read the records of a key that may hold a counter.
         self.partition.checksums.cell_summary.add_counter(self.open.hash);
         Ok(Some(Applied { changed: 0, number }))
     }
@@ -33,7 +33,7 @@ impl PlainWrite<'_, '_> {
     fn increment_string(&mut self, by: i64) -> Option<i64> {
         let (tally, number) = self.next_tally(self.open.value, by)?;
         let old = self.open.value.map(|(dot, _)| dot);
-        let new = self.replace((CellKind::Value, b""), old, Some(Payload::Tally(&tally)));
+        let new = self.replace(CellKind::Value, b"", old, Some(Payload::Tally(&tally)));
         self.save(old, new.as_ref());
         Some(number)
     }
@@ -41,16 +41,15 @@ impl PlainWrite<'_, '_> {
     /// Adds to the counter in a hash field, and returns its new value.
     #[inline]
     fn increment_field(&mut self, name: &[u8], by: i64) -> Result<Option<i64>, StoreError> {
-        let cell = (CellKind::Field, name);
         let mut old_tally = None;
-        let found = self.find_cell(cell, |_, single| {
+        let found = self.find_cell(CellKind::Field, name, |_, single| {
             old_tally = tally_of(single);
             true
         })?;
         let Some(old) = found else { return Ok(None) };
         let old_entry = old.dot.map(|dot| (dot, old_tally));
         let Some((tally, number)) = self.next_tally(old_entry, by) else { return Ok(None) };
-        self.change_cell(cell, &old, Some(Payload::Tally(&tally)));
+        self.change_cell(CellKind::Field, name, &old, Some(Payload::Tally(&tally)));
         self.save(None, None);
         Ok(Some(number))
     }

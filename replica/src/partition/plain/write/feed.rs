@@ -11,7 +11,7 @@ impl PlainWrite<'_, '_> {
     /// Replaces the entry of a key. Returns `false`, and changes nothing, if that needs a merge.
     pub(in crate::partition) fn put_feed_entry(&mut self, key: &[u8]) -> Result<bool, StoreError> {
         let Some(old) = self.find_feed_entry(key)? else { return Ok(false) };
-        let new = self.replace((CellKind::Note, key), old.dot, Some(Payload::Value(b"")));
+        let new = self.replace(CellKind::Note, key, old.dot, Some(Payload::Value(b"")));
         self.store_feed_entry(key, &old, new.as_ref());
         Ok(true)
     }
@@ -27,11 +27,11 @@ impl PlainWrite<'_, '_> {
 
     fn find_feed_entry(&mut self, key: &[u8]) -> Result<Option<OldCell>, StoreError> {
         self.assume_no_cells_if_absent();
-        self.find_cell((CellKind::Note, key), |partition, old| partition.meta.clock.contains(&old.dot))
+        self.find_cell(CellKind::Note, key, |partition, old| partition.meta.clock.contains(&old.dot))
     }
 
     fn store_feed_entry(&mut self, key: &[u8], old: &OldCell, new: Option<&Single<'_>>) {
-        self.store_cell((CellKind::Note, key), old, new);
+        self.store_cell(CellKind::Note, key, old, new);
         let index = &mut self.open.buffer;
         index.truncate(self.open.path_len);
         index[0] = b'D';

@@ -76,7 +76,7 @@ impl PlainWrite<'_, '_> {
     /// merge.
     #[inline]
     fn apply_remote(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
-        let PlainChange { cell: cell @ (kind, _), dot, replaced, entry, .. } = *change;
+        let PlainChange { cell: (kind, name), dot, replaced, entry, .. } = *change;
         if kind == CellKind::Deadline {
             return self.apply_remote_ttl(change);
         }
@@ -96,11 +96,14 @@ impl PlainWrite<'_, '_> {
         } else if kind == CellKind::Note && feed::is_hidden(change.key) {
             return Ok(change.key != feed::RETRACTIONS && self.apply_feed_entry(change)?);
         } else {
-            let old =
-                if self.holds_cells_of(kind) { self.find_cell(cell, |_, old| is_present(kind, old))? } else { None };
+            let old = if self.holds_cells_of(kind) {
+                self.find_cell(kind, name, |_, old| is_present(kind, old))?
+            } else {
+                None
+            };
             let Some(old) = old.filter(|old| old.dot == replaced) else { return Ok(false) };
             self.partition.add_to_clock(self.txn, dot, change.place());
-            self.store_in_collection(cell, &old, entry);
+            self.store_in_collection(kind, name, &old, entry);
             self.is_unsaved = true;
         }
         if let Some(Single { payload: Payload::Tally(_), .. }) = entry {

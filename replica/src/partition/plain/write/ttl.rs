@@ -14,12 +14,11 @@ use crate::wal::splice::MIN_SPLICED_BYTES;
 impl PlainWrite<'_, '_> {
     /// Replaces the TTL cell. Its old entry is `replaced`, unless an event has already removed it.
     pub(super) fn replace_ttl(&mut self, replaced: Option<Dot>, new: Option<(&Label<Actor>, u64)>) {
-        let cell = (CellKind::Deadline, &b""[..]);
         let mut digits = itoa::Buffer::new();
         let mark = new.map(|(label, _)| label.to_mark(&self.partition.mint()));
         let payload =
             new.zip(mark.as_ref()).map(|((_, ms), mark)| Payload::Labelled(digits.format(ms).as_bytes(), mark));
-        let single = payload.and_then(|payload| self.replace(cell, replaced, Some(payload)));
+        let single = payload.and_then(|payload| self.replace(CellKind::Deadline, b"", replaced, Some(payload)));
         self.store_ttl(single.zip(new.map(|(_, ms)| ms)));
     }
 
@@ -29,7 +28,7 @@ impl PlainWrite<'_, '_> {
         self.open.cell_path(CellKind::Deadline, b"");
         let old_cell = old.map(|ttl| OldCell { dot: Some(ttl.dot), record: ttl.record, ..OldCell::default() });
         let single = new.as_ref().map(|(single, _)| single);
-        let record = self.store_cell((CellKind::Deadline, b""), &old_cell.unwrap_or_default(), single);
+        let record = self.store_cell(CellKind::Deadline, b"", &old_cell.unwrap_or_default(), single);
         self.partition.reindex_ttl(self.txn, self.key, old.map(|ttl| ttl.ms), new.map(|(_, ms)| ms));
         self.open.head.has_ttl = new.is_some();
         self.open.ttl = new.map(|(single, ms)| Ttl {
@@ -52,7 +51,7 @@ impl PlainWrite<'_, '_> {
         let (true, Some(ms), Some(label)) = (is_plain, ms, self.open.ttl_label()) else { return Ok(None) };
         self.record_removed_ttl();
         if matches!(label, Label::ValueTtl(_)) {
-            self.partition.record_reference(self.key, (CellKind::Value, b""));
+            self.partition.record_reference(self.key, CellKind::Value, b"");
         }
         self.replace_ttl(old.map(|ttl| ttl.dot), Some((&label, ms)));
         self.save_with_same_value()?;

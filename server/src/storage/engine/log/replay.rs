@@ -99,7 +99,8 @@ pub(super) fn replay(
 /// If a file cannot be read at all.
 pub(in crate::storage::engine) fn salvage(
     folder: &Path,
-    (checkpointed, required): (Option<u64>, u64),
+    checkpointed: Option<u64>,
+    required: u64,
     wanted: &Wanted<'_>,
     changes: &mut Replaying,
     loss: &mut Loss,

@@ -34,7 +34,7 @@ impl Core {
         };
         let mut result = None;
         if self.is_current(partition) && self.unflushed_batch_of(partition).is_none() {
-            result = self.read_own_copy(turn, caller, (partition, &key), &read);
+            result = self.read_own_copy(turn, caller, partition, &key, &read);
         }
         // A large result needs the coordinator's limit on memory, because the read was admitted with the size of its first one.
         let Some((result, _)) = result.filter(|(result, own_digest)| Some(*own_digest) == digest && result.1.is_none())
