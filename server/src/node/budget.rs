@@ -77,6 +77,7 @@ impl Budget {
     }
 
     /// The finished reply, or an error if it is over the limit. That of a write was checked before the write committed.
+    #[inline]
     pub(crate) fn finish(&self, reply: Reply) -> Reply {
         match self.has_written.load(Relaxed) || reply.size_bytes() <= self.limit {
             true => reply,

@@ -405,6 +405,7 @@ impl Session {
 
     /// Returns whether this is a subscribed RESP2 connection, which accepts only a few commands.
     #[must_use]
+    #[inline]
     pub fn only_subscribes(&self) -> bool {
         self.protocol == Protocol::Resp2 && self.follows.values().any(|names| !names.is_empty())
     }

@@ -27,7 +27,10 @@ fn tag_or_key(key: &[u8]) -> &[u8] {
 #[inline]
 fn slot_of_hashed(hashed: &[u8]) -> u16 {
     static XMODEM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&crc::CRC_16_XMODEM);
-    XMODEM.checksum(hashed) % 16_384
+    // `checksum` is too large to be inlined, and would read the algorithm's parameters for every key.
+    let mut digest = XMODEM.digest();
+    digest.update(hashed);
+    digest.finalize() % 16_384
 }
 
 /// Returns the slot of a key in Redis Cluster.
