@@ -1,4 +1,7 @@
 //! The size of a core's data, and the removal of a key to make room.
+//!
+//! An eviction leaves no record, since that would count towards `maxmemory`. `PERSIST` therefore wins against it by
+//! writing the data again.
 
 use crate::core::{Action, Core, Now, TurnState};
 use crate::id::PartitionId;

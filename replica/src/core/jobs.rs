@@ -6,6 +6,13 @@
 //!
 //! Correctness does not depend on that waiting: if the partition or the view has changed after all, the job's result is
 //! discarded, and the work is done again in place.
+//!
+//! Large deltas and the expiry of large keys are jobs too. The scrub reads a large key in slices, and needs a job only
+//! if the key is damaged or, after the first pass, was written meanwhile. What a job publishes is sent only when it
+//! commits.
+//!
+//! On a single node a short read passes the waiting requests, if its connection is on this core's worker and has
+//! nothing else in flight.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

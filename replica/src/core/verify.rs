@@ -4,6 +4,8 @@
 //! A difference is repaired only after [`MISMATCHES_TO_REPAIR`] sightings, each under a clock that all owners share,
 //! because owners delete counter resets at different times. Checksums differ by the XOR of the
 //! differing keys, so writes to other keys in between do not change the difference.
+//!
+//! The repair rewrites the values that only one side has, under new dots.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! Drives the pieces that wait for their needs (`partition/waiting.rs`): holds deltas, acknowledges them, pulls what they
 //! need, and applies steps a slice at a time, so that other partitions are served meanwhile.
+//!
+//! A held delta starts a pull only at a later tick, because a large delta or another zone's is often just late. If an
+//! author is down, the pull starts at once. The delta is acknowledged when it is applied. A report that it is waiting
+//! counts for a sloppy quorum once every other node has answered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,6 +3,9 @@
 //! It has one *entry* for each key with the feed's prefix: an empty [note](crate::CellKind::Note) with the key's stored name.
 //! Every write to the key replaces its entry in the same batch, so the entry's dots are new to any reader that has not seen
 //! the write. The note with the hidden key's own name is the *floor*: the last dots of the entries that have been removed.
+//!
+//! A trim removes the entries of deleted keys and raises the floor in the same batch, as does the event that clears a
+//! partition. A cursor that lacks a dot of the floor gets `RESET`.
 
 /// The start of a hidden key. No [namespace](crate::Namespace::stored) stores a key under such a name.
 pub(crate) const MARKER: &[u8] = b"\xff\x00dotns\xfe\xff";

@@ -2,6 +2,9 @@
 //!
 //! The open key has a *stub* in the place of the value, so the merge rules run as on any other. The value stays in its record, which is
 //! [spliced](crate::wal::splice) around it.
+//!
+//! The record is logged whole only once for each checkpoint. The delta has a *patch*: the changed bytes, and the dot of
+//! the value that they change (`core/patches.rs`).
 
 use std::sync::Arc;
 

@@ -1,6 +1,9 @@
 //! Retractions: stored lists of [removed](super::removed) entries, which follow their keys to other partitions.
 //!
 //! They are the notes of one hidden key, each named by the hashes of its key and of its value.
+//!
+//! A retraction names entries by their timestamps and values, and runs of increments by an id that their copies carry.
+//! It is discarded if its key has not moved.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -10,6 +10,8 @@
 //! be stable. If the author has restarted, only a stand-in may hold its last writes, so the earlier incarnation must be
 //! *closed*: every node reports that it has *fenced* it (accepts no more deltas from it) and which of its events it
 //! has, and all of those are stable.
+//!
+//! The resets of departed nodes are dropped only when every node has been heard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -4,6 +4,9 @@
 //! Each range is merged as a whole: cells that only the receiver has are merged with empty ones. The *floor* is the
 //! sender's clock and residual at the start. It is part of the context of every cell that the cursor has passed, and is
 //! added to the clock only when the stream ends.
+//!
+//! A stream that is cut off before its last range starts again. A partition is also streamed if more than 65,536 events
+//! are missing, if an event cleared it, or if one key's changes exceed an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -4,6 +4,16 @@
 //! *whole* if its clock covers the needs of every piece that it has applied. An owner keeps its copy whole: a delta with
 //! unmet needs is *held*, and pages are collected in a *transfer*. Both wait in the store. Pieces that meet each other's
 //! needs are applied as one *step*, during which the copy is not read. (Model: `tests/tests/models/causal_order.rs`.)
+//!
+//! A delta needs its author's previous event, and what the author has applied of others since. Only the second part is
+//! sent, and it is usually empty. A page needs its source's clock, and whatever the source's own copy needs.
+//!
+//! Each source has its own transfer, so a failed source blocks no other. A pull leaves out held deltas and that
+//! source's earlier pages, so a transfer ends under load. Pages grow if they go to another zone, or if the backlog does
+//! not shrink. A step is recorded, so it goes on after a crash without any other node.
+//!
+//! A stand-in or bootstrapping copy applies everything on arrival, and stores its unmet needs. A bootstrap ends only
+//! when there are none.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -3,6 +3,9 @@
 //!
 //! A changed record is *dirty* until a checkpoint takes it, and stays in memory until the store has that checkpoint. Any
 //! other record can be evicted. Records are packed as in the store: a decoded cell takes about three times the memory.
+//!
+//! The table knows which ranges it has completely, so a scan or a lookup of an absent record there reads no file. A
+//! range read therefore steps over the engine's uncompacted deletions only once after a restart or an eviction.
 
 mod edit;
 mod evict;

@@ -1,4 +1,8 @@
 //! Reads a change feed from all its partitions, for `DOT.CHANGES`, server-sent events and the collections of devices.
+//!
+//! A read of several pages goes up to a fixed clock first, so that busy keys starve no other. A cursor records which
+//! notices its node had heard, so the next blocking call there reads only the partitions that have changed. A key that
+//! changes its slot leaves an entry behind, so its reader asks the new partition whether it exists.
 
 mod bases;
 mod router;

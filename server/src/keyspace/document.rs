@@ -11,6 +11,9 @@
 //! ```
 //! Sixteen parts of one level fold into one of the next, and a snapshot replaces all once they outgrow the last one. Two
 //! more notes say that devices sync the document, and hold the mark of its next [compaction].
+//!
+//! A deletion needs no marker. A device names the lives that it knows, and one whose dot is in the partition's clock
+//! while its anchor is gone has been deleted. A device's upload adopts a life that the cluster has never had.
 
 mod cache;
 mod compaction;

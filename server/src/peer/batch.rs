@@ -1,4 +1,6 @@
 //! The frames that wait to be written to a lane. On a link to another zone, deltas wait briefly and share a frame.
+//!
+//! Writes with the locality `cluster` go to each owner directly and at once, because their quorum waits for them.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! The direct route: on a single node, a command runs on its keys at once, without a request or an answer. Its connection's
 //! worker locks the shard of the keys, whichever worker owns that.
+//!
+//! Each command takes the lock anew. Holding it across a pipeline would save about 1%, and keep other workers waiting.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! The way from a handler to its keys, so that one handler serves a client's own command and one inside a call.
+//!
+//! The handler of `SET` sends an unconditional write if it can and a call otherwise, because nodes of all releases
+//! exchange those two forms.
 
 use replica::{Applied, CellKind, Failure, Found, Keys, Namespace, Read, Write};
 

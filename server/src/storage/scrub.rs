@@ -1,4 +1,8 @@
 //! The progress of a node's scrub: each worker's position in its records, and whether the files are being verified.
+//!
+//! The scrub reads the engine even where the table has the records, and writes a lost one again from there. It skips
+//! fjall's table lists, redb's header and `ledger`. Records that share a page with a damaged one are repaired only at
+//! the next start.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

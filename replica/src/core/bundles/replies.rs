@@ -1,4 +1,7 @@
 //! Sends the replies of the fast path: that this node holds a write, or that a read's digest matches.
+//!
+//! Replies are runs of tickets. A single cumulative position would be shorter, but one lost or held delta would then
+//! delay the acknowledgement of all later ones, in every partition.
 
 use crate::core::bundles::{FULL_BYTES, Member, MemberIndex};
 use crate::core::durability::{Deferred, WaitFor};

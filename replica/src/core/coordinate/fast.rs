@@ -7,6 +7,9 @@
 //!
 //! [`Core::plan_fast`] decides whether a request qualifies, and [`Core::start_fast`] starts it. `fast/write.rs` follows a
 //! write from there to its answer.
+//!
+//! A request does not qualify if it has a session or the locality `zone`, if it is over 16 KiB, or if its partition has
+//! a stand-in.
 
 mod acks;
 mod promote;

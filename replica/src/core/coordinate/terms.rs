@@ -6,6 +6,9 @@
 //!
 //! A call without enough votes fails, but its write merges like any other. It does not displace an acknowledged one, because values
 //! are labelled with the number of their term, and a renewed TTL writes them again. (Model: `tests/tests/models/terms.rs`.)
+//!
+//! Promises and votes are on disk before they are sent, and a restart ends an owner's promise. A term ends when its
+//! coordinator stores a value of a later one, or when the partition's replicas change.
 
 mod votes;
 

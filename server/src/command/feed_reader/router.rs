@@ -3,6 +3,8 @@
 //! Keys without a hash tag are in every partition, so a reader of them would have to look at each write to its feed. In its
 //! place one *router* for each feed does that. The readers only read where it has found their keys, and need no positions in
 //! memory while they wait.
+//!
+//! An idle reader holds only its cursor's text, and reads the other partitions fifty times per retention.
 
 use std::sync::Arc;
 use std::time::Duration;

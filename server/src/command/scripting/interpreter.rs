@@ -1,4 +1,8 @@
 //! The Lua interpreter of a thread: its sandbox, and the scripts that it has compiled.
+//!
+//! Shared tables are read-only, and settings such as the random seed last for one run, so that no script affects the
+//! next. A library of functions keeps its local variables in each interpreter, until it is loaded again or leaves the
+//! cache.
 
 use std::cell::RefCell;
 use std::sync::Arc;

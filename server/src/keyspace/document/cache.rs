@@ -1,4 +1,6 @@
 //! Keeps decoded documents, so that an edit costs what it touches. The key's digest shows whether one is current.
+//!
+//! The coordinator edits as a random actor, which it keeps only while the document ends in its own last change.
 
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};

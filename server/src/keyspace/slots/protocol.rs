@@ -6,6 +6,10 @@
 //!
 //! No data depends on this agreement, because a key outside its partition is brought home whenever it is found. It only keeps
 //! commands under the old rules from running beside those under the new.
+//!
+//! If the first step takes over 50 ms, the proposal is withdrawn, and the next gets twice as long. A script that meets
+//! an undeclared key in transit is rolled back and sent again. When a node returns that the search has missed, keys are
+//! in transit again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! Executes calls on the keys of several slots, on a single node. The worker of the client's connection locks the shards
 //! that the call needs, executes it there, and has the disk write all their batches atomically.
+//!
+//! A script that touches a key of another shard is rolled back, and runs again with all shards locked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};

@@ -3,6 +3,9 @@
 //!
 //! Nothing here is needed once such stores are no longer supported. The repair of a later store also examines its
 //! [`Journals`], and finds them empty.
+//!
+//! The first start writes what the journal holds into a table, then sets `ledger` to version 3, and only then removes
+//! the journal. An interrupted migration is repeated.
 
 mod groups;
 mod journal;

@@ -1,4 +1,7 @@
 //! A forwarded read whose digest differed from the coordinator's. Its sender usually lacked only the deltas that were on their way.
+//!
+//! So the coordinator sends its own digest after those deltas, and the sender reads again. The coordinator executes the
+//! read only if the digests still differ, or with durability `always`.
 
 use crate::core::coordinate::Awaited;
 use crate::core::coordinate::fast::Caller;
