@@ -3,6 +3,9 @@
 //! An event is lost if its author crashed before storing or sending it, lost its disk, or was removed. A replica that
 //! waits for such an event asks every member for its clock, twice. The pause in between lets a member apply the event if
 //! it waits there. Each round has its own ticket, because an older answer could be from before the event.
+//!
+//! A member has an event only if its clock contains it. Its seal (`crate::context`) does not count: a seal covers the lost
+//! events of earlier incarnations too, and no pull brings those.
 
 use std::collections::BTreeSet;
 
@@ -36,11 +39,14 @@ impl Partition {
         let mut needs = self.known_needs_of_held();
         needs.union(&self.waiting.needs);
         self.waiting.transfers.values().for_each(|transfer| needs.union(&transfer.needs));
-        let mut supplied = self.received_dots();
-        supplied.union(&self.waiting.released);
-        self.waiting.transfers.get(&self.me.node).iter().for_each(|release| supplied.union(&release.dots));
-        self.peers.values().filter(|peer| peer.has_fresh_report).for_each(|peer| supplied.union(&peer.clock));
-        supplied.lacking(&needs)
+        let mut supplied = self.waiting.released.clone();
+        if let Some(release) = self.waiting.transfers.get(&self.me.node) {
+            supplied.union(&release.dots);
+        }
+        for peer in self.peers.values().filter(|peer| peer.has_fresh_report) {
+            supplied.union(&peer.clock);
+        }
+        self.received_dots().lacking(&needs).minus(&supplied)
     }
 
     /// Starts or continues the search. Returns its ticket and the members to ask. `new_ticket` is for a new round.
@@ -86,7 +92,7 @@ impl Partition {
             survey.answered.clear();
             return false;
         }
-        let lost = survey.reported.lacking(&survey.wanted);
+        let lost = survey.wanted.minus(&survey.reported);
         let reported = std::mem::take(&mut survey.reported);
         self.survey = None;
         if lost.is_empty() || self.is_in_step() {

@@ -252,10 +252,16 @@ impl Partition {
         let mut sources: BTreeSet<NodeId> = self.waiting.transfers.keys().copied().collect();
         while !sources.is_empty() {
             let mut known = self.stored_dots();
-            sources.iter().for_each(|source| known.union(&self.waiting.transfers[source].dots));
+            // Released events stay out of `known`. They may span incarnations, and would then pass for a seal.
+            let mut releasing = Context::new();
+            for source in &sources {
+                let delivered = if *source == self.me.node { &mut releasing } else { &mut known };
+                delivered.union(&self.waiting.transfers[source].dots);
+            }
+            let missing = |events: &Context| known.lacking(events).minus(&releasing);
             let is_open = |source: &&NodeId| {
                 let transfer = &self.waiting.transfers[*source];
-                !known.has_all_of(&transfer.clock) || !self.waiting.released.covers(&known.lacking(&transfer.needs))
+                !missing(&transfer.clock).is_empty() || !self.waiting.released.covers(&missing(&transfer.needs))
             };
             if let Some(source) = sources.iter().find(is_open).copied() {
                 sources.remove(&source);

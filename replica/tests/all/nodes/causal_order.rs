@@ -167,6 +167,25 @@ fn need_is_released_only_once_its_silent_holder_is_removed() {
 }
 
 #[test]
+fn need_is_released_after_other_owners_have_sealed_its_incarnation() {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms: 0, ..Settings::default() });
+    // While it bootstraps, the second node applies a delta whose needs are not met.
+    nodes.set_bootstrapped(&[0, 2]);
+    nodes.wipe(1);
+    write_reaching(&mut nodes, 0, set("lost"), &[]);
+    write_reaching(&mut nodes, 0, set("z"), &[1, 2]);
+    nodes.lose(|from, _, message| from == 1 && matches!(message, Message::Inspect(..)));
+    nodes.wipe(0);
+    nodes.pass_time(400);
+    let has_seal = |at| nodes.contents(at).clock.stretches().any(|(first, _)| first.counter == 0);
+    assert_eq!([0, 1, 2].map(has_seal), [true, false, true]);
+    nodes.lose(|_, _, _| false);
+    nodes.pass_time(400);
+    // Only a copy that needs nothing seals, and gaps are filled only when all have.
+    assert_eq!([0, 1, 2].map(|at| nodes.contents(at).clock.stretches().count()), [1; 3]);
+}
+
+#[test]
 fn need_that_a_member_has_is_not_released_although_no_clock_of_it_arrives() {
     let mut nodes = Nodes::new(3, Settings::default());
     write_reaching(&mut nodes, 0, set("a"), &[]);
