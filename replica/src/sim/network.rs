@@ -160,6 +160,10 @@ impl World<'_> {
     }
 
     pub(super) fn arrive(&mut self, from: usize, to: usize, packet: Packet) {
+        // The packets of a decommissioned machine are lost. They would arrive under its placeholder id.
+        if self.nodes[from].is_decommissioned {
+            return;
+        }
         if self.nodes[to].process.is_none() || (self.plan.copies && !self.is_accepted(from, to)) {
             return;
         }
