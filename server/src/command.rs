@@ -13,8 +13,8 @@
 //! | `dot` | The `DOT.*` commands |
 //! | `admin` | Connection, pub/sub and server commands |
 //! | `transactions` | `MULTI`, `EXEC` and `WATCH` |
-//! | `procedures` | Executes calls on the coordinator |
-//! | `map_reduce`, `slot_calls`, `snapshot_calls` | Jobs over all keys; the coordinator's part of a slot move |
+//! | `procedures`, `feed_reader` | Executes calls on the coordinator; reads a change feed |
+//! | `map_reduce`, `slot_calls`, `snapshot_calls`, `feed_calls` | Jobs over all keys; the coordinator's part of a slot move, snapshot or feed |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
 //! | `one_state`, `monitoring`, `eviction` | Joined requests; output for `MONITOR`; candidates for eviction |
