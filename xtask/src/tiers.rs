@@ -21,6 +21,10 @@ const FINDINGS: &str = "libraries_from_npm";
 const OLDER_RELEASES: [&str; 7] = ["_by_0_1", "_by_0_2", "_from_0_1", "_from_0_2", "_of_0_2", "_on_0_1", "_that_0_1"];
 const KILLED_MIGRATIONS: &str = "storage_migration_killed";
 
+/// Compiles more forms of each type into the tests of `crdt`. The exhaustive tier sets it whenever it optimizes them, so
+/// that they are built once.
+const DEEP: &str = "CRDT_TEST_DEEP";
+
 /// The tests of `dotted-laws`. They have timeouts, so they do not run at a low priority.
 const LAWS_PROGRAMS: &str = "programs::";
 
@@ -84,8 +88,8 @@ fn run_without_exhaustive(commands: impl IntoIterator<Item = Command>) -> Vec<St
     failures
 }
 
-/// Runs the tests of any tier whose names contain one of the filters. Fails if a filter matches none.
-pub(crate) fn matching(filters: &[&str]) -> Outcome {
+/// Installs and builds what the tests with these parts in their names need. Fails if a filter matches none.
+fn prepare_for(filters: &[&str]) -> Outcome {
     tools::install_for_tests()?;
     prepare()?;
     let listed = stdout_of(
@@ -99,6 +103,12 @@ pub(crate) fn matching(filters: &[&str]) -> Outcome {
     if OLDER_RELEASES.iter().any(|name| listed.contains(name)) {
         releases::OLDER.iter().try_for_each(releases::build)?;
     }
+    Ok(())
+}
+
+/// Runs the tests of any tier whose names contain one of the filters.
+pub(crate) fn matching(filters: &[&str]) -> Outcome {
+    prepare_for(filters)?;
     run(process_tests()?.args(filters))?;
     run(tests(&format!("{TEST} {UNOPTIMIZED} --")).args(filters))?;
     run(optimized_tests(&format!("{OPTIMIZED} --test models")).args(filters))
@@ -107,7 +117,7 @@ pub(crate) fn matching(filters: &[&str]) -> Outcome {
 pub(crate) fn exhaustive(part: &str) -> Outcome {
     match part {
         "models" => {
-            run(optimized_tests("--test all").arg(EXHAUSTIVE))?;
+            run(optimized_tests("--test all").arg(EXHAUSTIVE).env(DEEP, "1"))?;
             run(&mut optimized_tests("--test models"))
         }
         "simulator" => {
@@ -116,8 +126,15 @@ pub(crate) fn exhaustive(part: &str) -> Outcome {
             SIMULATIONS.iter().try_for_each(|flags| run(&mut command(&format!("{simulate} {flags}"))))
         }
         "fuzz" => fuzz(),
-        "findings" => matching(&[FINDINGS]),
-        "releases" => matching(&[&OLDER_RELEASES[..], &[KILLED_MIGRATIONS]].concat()),
+        "findings" => {
+            prepare_for(&[FINDINGS])?;
+            run(&mut tests(&format!("{TEST} --test all -- {FINDINGS}")))
+        }
+        "releases" => {
+            let filters = [&OLDER_RELEASES[..], &[KILLED_MIGRATIONS]].concat();
+            prepare_for(&filters)?;
+            run(process_tests()?.args(filters))
+        }
         _ => Err(USAGE.into()),
     }
 }
@@ -126,10 +143,11 @@ pub(crate) fn exhaustive(part: &str) -> Outcome {
 fn fuzz() -> Outcome {
     let names = ["mutated_", "bit_flip_in_", "random_scenarios_reply", "random_edits_of_honest", "del_removes_exactly"];
     let settings = [("DOTTED_SEED_SCALE", "17"), ("DOTTED_FUZZ_SECONDS", "30")];
-    run(optimized_tests(&format!("{OPTIMIZED} --test format")).args(names).envs(settings))?;
+    run(optimized_tests(&format!("{OPTIMIZED} --test format")).args(names).envs(settings).env(DEEP, "1"))?;
     run(tests(&format!("{TEST} --lib --")).args(names).envs(settings))?;
-    let settings = [("CRDT_LAWS_STEPS", "4"), ("CRDT_TEST_DEEP", "1")];
-    run(tests(&format!("cargo test -p crdt --all-features {OPTIMIZE} --test all --")).envs(settings))
+    let mut laws = test_program(command(&format!("{TEST} {OPTIMIZE} --test all")).env(DEEP, "1"), "crdt", "all")?;
+    // These two take long, and would run exactly as in the long tier.
+    run(laws.args(["--skip", "hub::", "--skip", "no_edit_lost::"]).env("CRDT_LAWS_STEPS", "4"))
 }
 
 /// Completes a command that runs test programs: with their `#[ignore]` tests, and their full number of seeds.
@@ -148,8 +166,6 @@ fn optimized_tests(programs: &str) -> Command {
 }
 
 /// Returns the command that runs the unoptimized process tests on an optimized server.
-///
-/// It does not go through cargo, which would wait for the lock of any other build.
 fn process_tests() -> Outcome<Command> {
     // Building any test program of `server` builds `dotted` with the features of the tests.
     run(&mut command(&format!("{TEST} {OPTIMIZE} --test parts --no-run")))?;
@@ -158,12 +174,21 @@ fn process_tests() -> Outcome<Command> {
     fs::create_dir_all(in_root("target/optimized"))?;
     fs::copy(in_root("target/debug/dotted"), &server)?;
 
-    let messages = stdout_of(command(TEST).args(["--no-run", "--message-format", "json-render-diagnostics"]))?;
-    let mut programs = messages.split("\"executable\":\"").skip(1).filter_map(|rest| rest.split('"').next());
-    let program = programs.find(|path| path.contains("/processes-")).ok_or("cargo has not built the process tests")?;
-    let mut tests = command("env");
-    tests.arg(program).current_dir(in_root("server"));
+    let mut tests = test_program(&mut command(TEST), "server", "processes")?;
     tests.env("TESTED_PROGRAM", server).env("DOTTED_RELEASES", releases::folder());
+    Ok(tests)
+}
+
+/// Builds the programs of a `cargo test`, and returns the command that runs one of them.
+///
+/// That does not go through cargo, which would wait for the lock of any other build.
+fn test_program(cargo: &mut Command, package: &str, name: &str) -> Outcome<Command> {
+    let messages = stdout_of(cargo.args(["--no-run", "--message-format", "json-render-diagnostics"]))?;
+    let source = format!("/{package}/tests/{name}/main.rs");
+    let message = messages.lines().find(|message| message.contains(&source)).unwrap_or_default();
+    let (_, rest) = message.split_once("\"executable\":\"").ok_or(format!("cargo has not built {source}"))?;
+    let mut tests = command("env");
+    tests.args(rest.split('"').next()).current_dir(in_root(package));
     Ok(with_all_tests(tests))
 }
 
