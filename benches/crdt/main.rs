@@ -1,7 +1,7 @@
 //! Benchmarks for the crate's performance targets: `cargo bench -p benches --bench crdt`.
 //!
 //! Prints one tab-separated line per target: name, ours, peer, peer / ours. Every peer value is measured in the same
-//! run; `docs/performance.md` lists the targets. A word after `--` selects the groups whose names contain it.
+//! run. A word after `--` selects the groups whose names contain it.
 //!
 //! Values are nanoseconds per operation or bytes. Most times are the median of 15 rounds that alternate between this
 //! crate and the peer. The peer is the `crdts` crate, except as noted in the modules `stored` and `texts`.
