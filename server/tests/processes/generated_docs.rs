@@ -74,13 +74,7 @@ struct CommandText {
 /// Describes a command, given its entry in the reply of `COMMAND`.
 fn describe_command(command: &server::command::Command, info: &[Value]) -> CommandText {
     let name = command.name;
-    let arguments = match command.arity {
-        ..0 => format!("{} or more", -command.arity - 1),
-        exact => (exact - 1).to_string(),
-    };
-    let categories = info[6].text().replace('\n', " ");
-    let row =
-        |summary: &str| format!("| `{name}` | {arguments} | {} | {categories} |", prose(summary).replace('|', "\\|"));
+    let row = |summary: &str| format!("| `{name}` | {} |", prose(summary).replace('|', "\\|"));
     let mut summary = command.summary.to_owned();
     let mut notes = Vec::new();
     if columns(&row(&summary)) > MAX_COLUMNS
@@ -110,12 +104,10 @@ fn the_reference_of_commands_is_current() {
         let command = server::command::find(info[0].text().as_bytes()).expect("a listed command exists");
         groups.entry(command.group).or_default().insert(command.name, describe_command(command, info));
     }
-    let mut page = "\n## All commands\n".to_owned();
+    let mut page = "\n## All commands\n\n".to_owned();
+    page.push_str("`COMMAND INFO name` gives a command's number of arguments and its ACL categories.\n");
     for (group, commands) in groups {
-        let _ = write!(
-            page,
-            "\n### Group {group}\n\n| command | arguments | summary | ACL categories |\n|---|---|---|---|\n"
-        );
+        let _ = write!(page, "\n### Group {group}\n\n| command | summary |\n|---|---|\n");
         let mut list = String::new();
         for text in commands.values() {
             let _ = writeln!(page, "{}", text.row);
