@@ -33,6 +33,11 @@ pub(super) struct Survey {
     reported: Context,
 }
 
+/// Returns what a pull can bring of a clock. A need for filled gaps includes their seals, which are released with them.
+fn without_seals(clock: &Context) -> Context {
+    Context::new().lacking(clock)
+}
+
 impl Partition {
     /// Returns the needs that no piece here meets, and that no peer has reported.
     fn unsupplied_needs(&self) -> Context {
@@ -44,7 +49,7 @@ impl Partition {
             supplied.union(&release.dots);
         }
         for peer in self.peers.values().filter(|peer| peer.has_fresh_report) {
-            supplied.union(&peer.clock);
+            supplied.union(&without_seals(&peer.clock));
         }
         self.received_dots().lacking(&needs).minus(&supplied)
     }
@@ -92,7 +97,7 @@ impl Partition {
             survey.answered.clear();
             return false;
         }
-        let lost = survey.wanted.minus(&survey.reported);
+        let lost = survey.wanted.minus(&without_seals(&survey.reported));
         let reported = std::mem::take(&mut survey.reported);
         self.survey = None;
         if lost.is_empty() || self.is_in_step() {

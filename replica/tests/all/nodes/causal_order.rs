@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, DAMAGED, Event, Failure, Found, Keys, Message, Operation, Page, Procedures, Quorum, QuorumKind,
-    Read, Request, RequestId, Settings, Write,
+    Actor, Answer, ByteString, Context, DAMAGED, Dot, Event, Failure, Found, Incarnation, Keys, Message, Operation,
+    Page, Procedures, Quorum, QuorumKind, Read, Request, RequestId, Settings, Write,
 };
 
 use super::support::{Nodes, partition, request};
@@ -183,6 +183,48 @@ fn need_is_released_after_other_owners_have_sealed_its_incarnation() {
     nodes.pass_time(400);
     // Only a copy that needs nothing seals, and gaps are filled only when all have.
     assert_eq!([0, 1, 2].map(|at| nodes.contents(at).clock.stretches().count()), [1; 3]);
+    assert_eq!([0, 1, 2].map(|at| keys(&nodes, at)), ["z"; 3]);
+}
+
+/// Gives the second node a delta whose author had filled the gaps of the third node's row, and then lost its disk.
+fn hold_delta_that_needs_filled_gaps(nodes: &mut Nodes) {
+    let first_dot = |number| Dot::new(Actor { node: nodes.id(2), incarnation: Incarnation(number) }, 1);
+    let mut filled = Context::new();
+    assert!(filled.insert_stretch(&first_dot(0), &first_dot(2)));
+    let mut sent = nodes.handle(0, at_once(set("z")));
+    sent.retain(|(to, message)| *to == nodes.id(1) && is_delta(message));
+    let [(_, Message::OrderedDelta(_, _, needs, _))] = &mut sent[..] else { panic!("{sent:?}") };
+    *needs = filled.into();
+    nodes.deliver(0, sent);
+    nodes.wipe(0);
+}
+
+#[test]
+fn filled_gaps_are_released_if_members_have_only_sealed_them() {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
+    nodes.set_settings(2, Settings { over_after_ms: 0, ..Settings::default() });
+    write_reaching(&mut nodes, 2, set("a"), &[0, 1]);
+    nodes.restart(2);
+    write_reaching(&mut nodes, 2, set("b"), &[0, 1]);
+    nodes.pass_time(200);
+    assert!(nodes.contents(2).clock.stretches().any(|(first, _)| first.counter == 0));
+    hold_delta_that_needs_filled_gaps(&mut nodes);
+    nodes.pass_time(300);
+    assert_eq!([0, 1, 2].map(|at| keys(&nodes, at)), ["a b z"; 3]);
+}
+
+#[test]
+fn release_of_filled_gaps_skips_no_event_that_a_member_has() {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
+    nodes.lose(after_pages(0));
+    write_reaching(&mut nodes, 2, set("a"), &[0]);
+    nodes.restart(2);
+    hold_delta_that_needs_filled_gaps(&mut nodes);
+    nodes.pass_time(150);
+    assert_eq!(keys(&nodes, 1), "");
+    nodes.lose(|_, _, _| false);
+    nodes.pass_time(150);
+    assert_eq!(keys(&nodes, 1), "a z");
 }
 
 #[test]
