@@ -28,6 +28,7 @@ use crate::durable::storage::{Directory, Storage};
 use crate::durable::subscribers::Subscribers;
 use crate::kernel::runs::overlap;
 use crate::kernel::stable::Keep;
+use crate::kernel::store::Purpose;
 use crate::kernel::undo::{Direction, UndoStack};
 use crate::sync::Syncable;
 use crate::sync::history::{Advance, History, Update, Version};
@@ -482,19 +483,16 @@ where
             return Ok(None);
         }
         if has_defaults { self.store_with_defaults(&delta, wall_ms) } else { self.store_own(&delta, wall_ms) }?;
-        let is_shown_apart = self.show_apart(&delta, true);
-        let effect = if self.subscribers.is_empty() || is_shown_apart {
-            // All live dots of an edit are new, so for an undo the delta stands for what it has added.
-            let replaces = delta.context().runs().any(|(actor, run)| overlap(self.state().context(), actor, run).1);
-            let removed = if replaces { self.state().removed_by(&delta, false) } else { S::default() };
-            self.replica.take(&delta);
-            [delta.into_store(), removed]
-        } else {
-            let effect = self.state().effect(&delta);
-            self.replica.take(&delta);
-            self.publish(&effect, true);
-            effect
-        };
+        let has_events = !self.show_apart(&delta, true) && !self.subscribers.is_empty();
+        let changes = has_events.then(|| self.state().effect(&delta, Purpose::Events));
+        let replaces = delta.context().runs().any(|(actor, run)| overlap(self.state().context(), actor, run).1);
+        let removed = if replaces { self.state().removed_by(&delta, Purpose::Undo) } else { S::default() };
+        self.replica.take(&delta);
+        if let Some(changes) = changes {
+            self.publish(&changes, true);
+        }
+        // All live dots of an edit are new, so for an undo the delta stands for what it has added.
+        let effect = [delta.into_store(), removed];
         if let Some(deferral) = self.deferral.as_mut().filter(|deferral| (deferral.is_needed)(&effect[1])) {
             deferral.replaced.push(effect[1].clone());
         }
@@ -546,7 +544,7 @@ where
     fn take(&mut self, delta: &Delta<S>) {
         self.has_new_units |= migrated_runs(delta.context()).next().is_some();
         let has_events = !self.show_apart(delta, false) && !self.subscribers.is_empty();
-        let effect = has_events.then(|| self.state().effect(delta));
+        let effect = has_events.then(|| self.state().effect(delta, Purpose::Events));
         self.replica.take_checked(delta);
         effect.iter().for_each(|effect| self.publish(effect, false));
         self.update_defaults();
@@ -555,7 +553,7 @@ where
     /// Merges a delta into the state with defaults and sends its events, if that state is apart from the stored one.
     fn show_apart(&mut self, delta: &Delta<S>, is_local: bool) -> bool {
         let Some(shown) = self.defaults.as_mut().and_then(|defaults| defaults.shown.as_mut()) else { return false };
-        let effect = (!self.subscribers.is_empty()).then(|| shown.effect(delta));
+        let effect = (!self.subscribers.is_empty()).then(|| shown.effect(delta, Purpose::Events));
         shown.take(delta);
         effect.iter().for_each(|effect| self.publish(effect, is_local));
         true

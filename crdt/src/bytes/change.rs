@@ -6,6 +6,7 @@ use causal::{DoubleSpentDot, Reader};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::{StoreBytes, StoreReader, StoreWriter, name_of};
+use crate::kernel::store::Purpose;
 use crate::{Delta, ItemBytes, State};
 
 /// A change to one place of an object. Events carry the new values and apply in order, so they are enough to keep a view.
@@ -312,7 +313,7 @@ impl<S: StoreBytes> State<S> {
     /// # Errors
     /// Those of [`Self::apply`].
     pub fn apply_with_events(&mut self, delta: &Delta<S>) -> Result<Vec<ChangeEvent>, DoubleSpentDot<S::Actor>> {
-        let effect = self.effect(delta);
+        let effect = self.effect(delta, Purpose::Events);
         self.apply(delta).map(|()| Changes::of(&**self, &effect, false))
     }
 }

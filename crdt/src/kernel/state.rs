@@ -5,7 +5,7 @@ use std::ops::Deref;
 use causal::{CausalContext, Causality, DoubleSpentDot, Hlc};
 
 use crate::DotStore;
-use crate::kernel::store::Removal;
+use crate::kernel::store::{Purpose, Removal};
 use crate::kernel::twins::{Retired, acquit, held, suspects};
 
 /// The whole state of an object: its live dots and its causal context. It dereferences to the type, as in
@@ -116,14 +116,14 @@ impl<S: DotStore> State<S> {
     }
 
     /// Returns what a delta will add to this state, and what it will remove.
-    pub(crate) fn effect(&self, delta: &Delta<S>) -> [S; 2] {
-        [delta.store.part(&delta.context.minus(&self.context)), self.removed_by(delta, false)]
+    pub(crate) fn effect(&self, delta: &Delta<S>, purpose: Purpose) -> [S; 2] {
+        [delta.store.part(&delta.context.minus(&self.context)), self.removed_by(delta, purpose)]
     }
 
-    /// Returns what a delta will remove from this state, with or without the bookkeeping that shows nothing.
-    pub(crate) fn removed_by(&self, delta: &Delta<S>, includes_hidden: bool) -> S {
+    /// Returns what a delta will remove from this state.
+    pub(crate) fn removed_by(&self, delta: &Delta<S>, purpose: Purpose) -> S {
         let dots = delta.context.minus(&delta.store.dots());
-        self.store.removed_by(&delta.store, &Removal { dots, is_named: delta.named, includes_hidden })
+        self.store.removed_by(&delta.store, &Removal { dots, is_named: delta.named, purpose })
     }
 
     /// Returns the whole state as a delta.

@@ -213,8 +213,24 @@ pub struct Removal<A> {
     pub(crate) dots: CausalContext<A>,
     /// Whether they all lie under the entries that it names.
     pub(crate) is_named: bool,
-    /// Whether to report removed bookkeeping too. Events and undo do not need it.
-    pub(crate) includes_hidden: bool,
+    pub(crate) purpose: Purpose,
+}
+
+/// The use of what a delta removes. It decides what is reported of the things that do not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Nothing, because an undo restores only what has shown.
+    Undo,
+    /// The places at which their removal can change a value or a conflict.
+    Events,
+    /// All of them, with the bookkeeping.
+    Storage,
+}
+
+impl<A> Removal<A> {
+    pub(crate) fn includes_hidden(&self) -> bool {
+        self.purpose == Purpose::Storage
+    }
 }
 
 /// Returns whether two payloads differ. Those that are unequal to themselves, such as NaN, do not.

@@ -8,6 +8,7 @@ use quickcheck::{Arbitrary, Gen};
 
 use super::{Editing, Site, Specified, Subject, Typed, Visible};
 use crate::bytes::change::Changes;
+use crate::kernel::store::Purpose;
 use crate::kernel::undo::{Direction, UndoStack};
 use crate::{Bias, ChangeEvent, ChangeKind, Delta, Seq, State, StoreBytes, TextCursor};
 
@@ -108,8 +109,8 @@ impl<S: Specified> Subject for WithUndo<S> {
         };
         if !delta.is_empty() {
             match direction {
-                Some(direction) => self.stack.record_reversal(direction, before.effect(&delta)),
-                None => self.stack.record(None, before.effect(&delta)),
+                Some(direction) => self.stack.record_reversal(direction, before.effect(&delta, Purpose::Undo)),
+                None => self.stack.record(None, before.effect(&delta, Purpose::Undo)),
             }
             self.expected[usize::from(direction == Some(Direction::Undo))].push(before);
             self.expected[Direction::Redo as usize].retain(|_| direction.is_some());
@@ -139,7 +140,7 @@ pub struct Mirrored<S: Specified> {
 
 impl<S: Specified + StoreBytes> Mirrored<S> {
     fn check_events(&self, before: &State<S>, delta: &Delta<S>) {
-        let events = Changes::of(&**self.typed.state(), &before.effect(delta), false);
+        let events = Changes::of(&**self.typed.state(), &before.effect(delta, Purpose::Events), false);
         assert!(!events.is_empty() || before.read() == self.value(), "a change has no event");
         let (Some(mut mirror), Some(elements)) = (before.elements(), self.typed.state().elements()) else { return };
         for ChangeEvent { path, kind, .. } in events {

@@ -198,9 +198,9 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
 
     /// Events and undo leave out what does not show.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
-        let slots = if removal.includes_hidden { &self.slots } else { self.view() };
+        let slots = if removal.includes_hidden() { &self.slots } else { self.view() };
         let mut items = self.items.removed_by(&delta.items, removal);
-        items.retain(|id| removal.includes_hidden || !self.is_hidden(id));
+        items.retain(|id| removal.includes_hidden() || !self.is_hidden(id));
         Self::of(slots.removed_by(&delta.slots, removal), items)
     }
 

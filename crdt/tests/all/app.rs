@@ -1,6 +1,7 @@
 //! The library as an offline app uses it: durable replicas, derived structs, the sync protocol, and an editor's needs.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
+mod contested;
 mod durable;
 mod editing;
 mod fields;

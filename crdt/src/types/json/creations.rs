@@ -3,6 +3,9 @@
 //! A creation writes an atom before its contents and an equal one after them, so it owns the dots between the two. The
 //! contents of all creations are in one list or text, and those of the losers are hidden. What was inserted later, or by a
 //! release that wrote one atom, has no owner and always shows.
+//!
+//! An undo restores an array as a new creation of the old elements. So after concurrent undos an element has several owners,
+//! and shows if one of them wins.
 
 use std::sync::OnceLock;
 
@@ -12,7 +15,7 @@ use serde_json::Value;
 use crate::kernel::renaming::FIRST_DEFAULT;
 use crate::types::json::atom::Atom;
 use crate::types::json::{Atoms, INITIAL, Json};
-use crate::{DotStore as _, List, Text};
+use crate::{DotSet, DotStore as _, List, Text};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Creation<A> {
@@ -33,6 +36,11 @@ impl<A: Actor> Creation<A> {
     /// Returns the number of its dots before one that it owns.
     fn offset_of(&self, dot: &Dot<A>) -> Option<u64> {
         (self.first_atom < *dot && *dot < self.last_atom).then(|| dot.counter - self.first_atom.counter - 1)
+    }
+
+    /// Returns the offset of an element that is present by these dots, if it owns that.
+    fn offset_of_element(&self, present: &DotSet<A>) -> Option<u64> {
+        present.iter().find_map(|(dot, _)| self.offset_of(dot))
     }
 
     pub(super) fn dots(&self) -> CausalContext<A> {
@@ -150,9 +158,9 @@ fn holds_only<A: Actor>(element: &Json<A>, creation: &Creation<A>) -> bool {
 }
 
 fn owned_elements<A: Actor>(list: &List<Json<A>>, creation: &Creation<A>) -> Owned<Value> {
-    let owned = list.all_elements().enumerate().filter_map(|(index, (dot, element))| {
+    let owned = list.all_elements().enumerate().filter_map(|(index, (present, element))| {
         Some((
-            creation.offset_of(dot)?,
+            creation.offset_of_element(present)?,
             index,
             if holds_only(element, creation) {
                 element.to_value()
@@ -241,13 +249,14 @@ impl<A: Actor> Json<A> {
         let (list, old) = (self.fields.array.or_empty(), old.filter(|old| old.is_same_as(&rivals)));
         let is_edited = |(at, creation): (usize, &Creation<A>)| {
             let dots = creation.dots();
+            let owns = |present: &DotSet<A>| creation.offset_of_element(present).is_some();
             // The atoms of a default array enclose the dots of all defaults, also of those at other places.
             if creation.first_atom.counter >= FIRST_DEFAULT {
-                return list.all_elements().any(|(dot, element)| dots.contains(dot) && !holds_only(element, creation));
+                return list.all_elements().any(|(present, element)| owns(present) && !holds_only(element, creation));
             }
             let (Some(old), Some((own, delta, theirs))) = (&old, merged) else { return !list.is_intact(&dots) };
             let (named, delta) = (theirs.intersection(&dots), delta.fields.array.or_empty());
-            let mut touched = list.elements_in(&delta).filter(|(dot, _)| dots.contains(dot)).peekable();
+            let mut touched = list.elements_in(&delta).filter(|(present, _)| owns(present)).peekable();
             match touched.peek() {
                 None if named.is_empty() => old.is_edited[at],
                 _ if own.covers(&dots) && !delta.dots().covers(&named) => true,
@@ -266,7 +275,8 @@ impl<A: Actor> Json<A> {
     pub(super) fn losing_values(&self, kind: &Atom) -> Vec<Value> {
         let (list, text) = (self.fields.array.or_empty(), self.fields.text.or_empty());
         let array = |hidden: CausalContext<A>| -> Value {
-            list.all_elements().filter(|(dot, _)| !hidden.contains(dot)).map(|(_, it)| it.to_value()).collect()
+            let shows = |present: &DotSet<A>| present.iter().any(|(dot, _)| !hidden.contains(dot));
+            list.all_elements().filter(|(present, _)| shows(present)).map(|(_, it)| it.to_value()).collect()
         };
         let string = |hidden: CausalContext<A>| -> Value {
             let placed = text.characters().dotted().take(text.len());

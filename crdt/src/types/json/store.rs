@@ -9,7 +9,7 @@ use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
 use crate::kernel::stable::{Cut, Keep};
-use crate::kernel::store::Removal;
+use crate::kernel::store::{Purpose, Removal};
 use crate::kernel::undo::Renames;
 use crate::sequence::seq::appended::Role;
 use crate::types::json::atom::Atom;
@@ -280,14 +280,18 @@ impl<A: Actor> DotStore for Json<A> {
         object.each_garbage(cut, visit);
     }
 
-    /// Events and undo leave the losing creations out.
+    /// Events and undo leave out the contents of losing creations, and undo their atoms too.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
         let stays = |flat: &Flat<A>| flat.is_outside(&removal.dots);
         if (delta.fields.is_blank() || delta.fields.flat().is_some()) && self.fields.flat().is_some_and(stays) {
             return Self::default();
         }
         let mut removed = self.fields.removed_by(&delta.fields.peek(), removal);
-        if let Some(views) = self.views.as_ref().filter(|_| !removal.includes_hidden) {
+        let Some(views) = self.views.as_ref().filter(|_| !removal.includes_hidden()) else { return Self::of(removed) };
+        if let Some(view) = self.text_view().filter(|_| removed.text.store().is_some()) {
+            removed.text = Boxed::of(view.text.removed_by(&delta.fields.text.or_empty(), removal));
+        }
+        if removal.purpose == Purpose::Undo {
             let rivals = views.array.iter().chain(self.text_view().map(|view| &view.rivals));
             let is_loser = |dot: &Dot<A>| rivals.clone().any(|rivals| rivals.is_losers_atom(dot));
             // A loser's atom may be the reason that its kind wins against another.
@@ -295,9 +299,9 @@ impl<A: Actor> DotStore for Json<A> {
             let latest = self.fields.atoms.iter().max_by_key(|(dot, atom)| (atom.at, *dot));
             let deciding = latest.filter(|(_, atom)| has_other_kind(&atom.value)).map(|(dot, _)| dot);
             removed.atoms.retain(|dot, _| !is_loser(dot) || Some(dot) == deciding);
-            if let Some(view) = self.text_view().filter(|_| removed.text.store().is_some()) {
-                removed.text = Boxed::of(view.text.removed_by(&delta.fields.text.or_empty(), removal));
-            }
+        } else if removed.is_bottom() && !removal.dots.is_empty() && !self.part(&removal.dots).is_bottom() {
+            // Only hidden contents go. That can make another creation win, so the value counts as replaced.
+            removed.atoms = self.fields.atoms.clone();
         }
         Self::of(removed)
     }

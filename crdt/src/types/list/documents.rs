@@ -40,8 +40,8 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         self.slots.heap_bytes() + view.map_or(0, Seq::heap_bytes) + self.items.heap_bytes()
     }
 
-    /// Iterates over the elements, hidden or not, each with a dot by which it is present.
-    pub(crate) fn all_elements<'l>(&'l self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
+    /// Iterates over the elements, hidden or not, each with the dots by which it is present.
+    pub(crate) fn all_elements<'l>(&'l self) -> impl Iterator<Item = (&'l DotSet<A>, &'l S)>
     where
         A: 'l,
     {
@@ -50,9 +50,9 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         placed.filter(move |(dot, _)| !is_stale(dot)).filter_map(|(_, slot)| self.element(&slot.item))
     }
 
-    fn element(&self, id: &ItemId<A>) -> Option<(&Dot<A>, &S)> {
+    fn element(&self, id: &ItemId<A>) -> Option<(&DotSet<A>, &S)> {
         let item = self.items.entries().get(id)?;
-        item.present.iter().next().map(|(dot, _)| (dot, &item.value))
+        (!item.present.is_empty()).then_some((&item.present, &item.value))
     }
 
     /// Iterates over the items that hold more than tombstones and resets: their ids and values, and whether they are present.
@@ -107,7 +107,7 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     }
 
     /// Iterates over the elements whose values a delta touches.
-    pub(crate) fn elements_in<'l>(&'l self, delta: &'l Self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
+    pub(crate) fn elements_in<'l>(&'l self, delta: &'l Self) -> impl Iterator<Item = (&'l DotSet<A>, &'l S)>
     where
         A: 'l,
     {
@@ -117,9 +117,12 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     /// Returns whether the elements that are present by these dots hold all of them, and no others. O(n).
     pub(crate) fn is_intact(&self, dots: &CausalContext<A>) -> bool {
         let (mut inside, mut has_others) = (0, false);
-        for (_, value) in self.all_elements().filter(|(dot, _)| dots.contains(dot)) {
-            inside += 1;
-            value.each_dot(&mut |dot| if dots.contains(dot) { inside += 1 } else { has_others = true });
+        for (present, value) in self.all_elements() {
+            let owned = present.iter().filter(|(dot, _)| dots.contains(dot)).count();
+            if owned > 0 {
+                inside += owned as u64;
+                value.each_dot(&mut |dot| if dots.contains(dot) { inside += 1 } else { has_others = true });
+            }
         }
         self.slots.each_dot(&mut |dot| inside += u64::from(dots.contains(dot)));
         inside == dots.len() && !has_others

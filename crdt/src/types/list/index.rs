@@ -13,7 +13,7 @@ pub(super) struct Index<A> {
     /// The live slots of each item, other than the one that was inserted with it.
     moved: BTreeMap<ItemId<A>, BTreeSet<Dot<A>>>,
     pub(super) stale: BTreeSet<Dot<A>>,
-    /// An item does not show if it is present by one of these dots.
+    /// An item does not show if it is present only by these dots. It has several after concurrent undos have restored it.
     pub(super) hidden: CausalContext<A>,
     /// A copy of the slots, in which those that do not show are removed.
     pub(super) view: Option<Seq<A, Slot<A>>>,
@@ -61,12 +61,12 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
 
     pub(super) fn is_hidden(&self, id: &ItemId<A>) -> bool {
         let hidden = self.index.as_ref().map(|index| &index.hidden).filter(|hidden| !hidden.is_empty());
-        hidden.is_some_and(|hidden| {
-            self.items.entries().get(id).is_some_and(|item| item.present.iter().any(|(dot, _)| hidden.contains(dot)))
-        })
+        let Some(hidden) = hidden else { return false };
+        let Some(item) = self.items.entries().get(id) else { return false };
+        !item.present.is_empty() && item.present.iter().all(|(dot, _)| hidden.contains(dot))
     }
 
-    /// Hides the items that are present by one of these dots, in place of any others. O(n log n) if that is a change.
+    /// Hides the items that are present only by these dots, in place of any others. O(n log n) if that is a change.
     #[cfg(feature = "json")]
     pub(crate) fn hide(&mut self, dots: CausalContext<A>) {
         if self.index.as_ref().map_or(!dots.is_empty(), |index| index.hidden != dots) {

@@ -133,11 +133,11 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {
-        if removal.includes_hidden && !removal.is_named {
+        if removal.includes_hidden() && !removal.is_named {
             return self.part(&removal.dots);
         }
         let mut removed = self.entries.removed_by(&delta.entries, removal);
-        if let Some(packed) = self.packed().filter(|_| removal.includes_hidden) {
+        if let Some(packed) = self.packed().filter(|_| removal.includes_hidden()) {
             for (key, part) in delta.entries.iter() {
                 packed.get(key).into_iter().for_each(|it| *removed.touch(key.clone()) = it.removed_by(part, removal));
             }
