@@ -226,6 +226,7 @@ export class Client extends Emitter<ClientEvents> {
   ): Promise<Document> {
     const open: Storage["open"] = (...given) => this.#openLog(...given).then(adapt);
     const document = await Document.open(key, { open, value: this.#storage.value }, connect, onClose);
+    document.on("written", () => this.#collections.forEach((collection) => collection.noteWrite(key)));
     // Otherwise every start would open it again.
     if (this.#storage.unsent && this.#unsent.isStored(key) && document.unsent === 0) await document.summarize().catch(() => {});
     this.#loaded.set(key, document);

@@ -192,6 +192,11 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     update();
   }
 
+  /** @internal Announces a write to a copy that is not open. Its download may never end: the app can open it, or go offline. */
+  noteWrite(key: string): void {
+    if (this.#listing.keys.has(key) && !this.#open.has(key)) this.emit("change", [key]);
+  }
+
   /** @internal Returns the function that ends the download of a key, if it needs one. */
   downloadOf(key: string): Download | undefined {
     const report = this.#listing.stale.get(key);

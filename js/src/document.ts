@@ -45,6 +45,8 @@ export interface DocumentEvents {
   saved: Saved;
   peers: Peer[];
   unsent: number;
+  /** @internal The copy was written while it syncs. Unlike `change`, a listener costs nothing. */
+  written: undefined;
 }
 
 /** The default values of a document, or a function that sets them, for example to create texts. */
@@ -631,6 +633,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
       throw error;
     }
     messages.forEach((message) => this.#channel?.send(message));
+    if (this.#channel && written!.length > 0) this.emit("written", undefined);
     this.#count(unsent);
     this.#appendedBytes = replaces ? 0 : this.#appendedBytes + written!.length;
     if (this.#appendedBytes > APPENDED_BYTES && !this.#closed) this.#saveSoon();

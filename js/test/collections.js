@@ -171,3 +171,41 @@ test("a collection is synced only once its creations and deletions are uploaded"
     assert.equal(await command("EXISTS", key), 0);
   }
 });
+
+const INTERRUPTIONS = {
+  "the app opens the document": (client, key) => client.document(key),
+  "the app opens and closes the document": (client, key) => client.document(key).then((document) => document.close()),
+  "the device goes offline": (client) => client.setOnline(false),
+};
+
+for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
+  test(`a list that follows only events equals the copies if ${name} at any step of a download`, async () => {
+    for (let step = 0; ; step += 1) {
+      const key = `c:{${name} ${step}}`;
+      let [stepsLeft, interruption] = [Infinity, undefined];
+      const counted = (log, operation) => async (...given) => {
+        if (stepsLeft-- === 0) interruption = Promise.resolve(interrupt(client, key));
+        return log[operation](...given);
+      };
+      const memory = inMemory();
+      const openLog = (key) => memory.open(key).then((log) => ({ ...log, read: counted(log, "read"), write: counted(log, "write") }));
+      await command("JSON.SET", key, "$", '"old"');
+      const [list, client] = await open(key, { storage: { ...memory, open: openLog } });
+      await list.synced();
+      let shown = list.get(key);
+      await shown;
+      list.on("change", () => (shown = list.get(key)));
+
+      stepsLeft = step;
+      await command("JSON.SET", key, "$", '"new"');
+      await until(async () => interruption !== undefined || (await shown) === "new");
+      stepsLeft = Infinity;
+      await interruption;
+      await until(async () => (await list.get(key)) === (await shown));
+      client.setOnline(true);
+      await until(async () => (await shown) === "new");
+      await client.close();
+      if (!interruption) return assert.ok(step > 4, "the download has used the storage");
+    }
+  });
+}
