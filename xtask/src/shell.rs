@@ -6,7 +6,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-const LINES_PER_FAILURE: usize = 12;
+const LINES_PER_FAILURE: usize = 20;
 
 /// The result of a chore.
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -66,10 +66,16 @@ fn ends_of_failures(output: &str) -> String {
     for failure in output.split("\n---- ").skip(1) {
         let mut lines = failure.lines().take_while(|line| *line != "failures:").filter(|line| !line.is_empty());
         shown.extend(lines.next());
-        let rest: Vec<&str> = lines.collect();
+        let rest: Vec<&str> = lines.filter(|line| !is_of_backtrace(line)).collect();
         shown.extend(&rest[rest.len().saturating_sub(LINES_PER_FAILURE)..]);
     }
     shown.join("\n")
+}
+
+/// A backtrace would take the place of the message before it.
+fn is_of_backtrace(line: &str) -> bool {
+    let is_frame = line.trim_start().split_once(": ").is_some_and(|(number, _)| number.parse::<u32>().is_ok());
+    is_frame || line == "stack backtrace:" || line.contains("RUST_BACKTRACE")
 }
 
 fn run_with(command: &mut Command, wait: impl FnOnce(&mut Command) -> io::Result<ExitStatus>) -> Outcome {
@@ -89,7 +95,7 @@ pub(crate) fn succeeds(line: &str) -> bool {
 
 #[test]
 fn error_of_a_test_program_repeats_its_failures() {
-    let script = "printf 'output\\n---- a stdout ----\\n\\nthe cause\\nfailures:\\n a\\n'; exit 1";
+    let script = "printf 'output\\n---- a stdout ----\\n\\nthe cause\\nstack backtrace:\\n  0: main\\nfailures:\\n a\\n'; exit 1";
     let error = run_tests(command("sh -c").arg(script)).expect_err("it fails").to_string();
     assert!(error.ends_with("\na stdout ----\nthe cause"), "{error}");
 }
