@@ -45,7 +45,7 @@ export interface DocumentEvents {
   saved: Saved;
   peers: Peer[];
   unsent: number;
-  /** @internal The copy was written while it syncs. Unlike `change`, a listener costs nothing. */
+  /** @internal The copy was written while it syncs. A listener of `change` would make each download compute its events. */
   written: undefined;
 }
 

@@ -216,14 +216,14 @@ pub struct Removal<A> {
     pub(crate) purpose: Purpose,
 }
 
-/// The use of what a delta removes. It decides what is reported of the things that do not show.
+/// Why removals are collected. It decides which hidden ones are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Nothing, because an undo restores only what has shown.
+    /// Reports no hidden removal, because an undo restores only what has shown.
     Undo,
-    /// The places at which their removal can change a value or a conflict.
+    /// Reports the places at which a hidden removal can change a value or a conflict.
     Events,
-    /// All of them, with the bookkeeping.
+    /// Reports every removal, also of bookkeeping.
     Storage,
 }
 

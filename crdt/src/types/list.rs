@@ -20,7 +20,7 @@ use causal::{Actor, CausalContext, Dot, Hlc};
 use crate::kernel::renaming::Renaming;
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::{Cut, Keep};
-use crate::kernel::store::Removal;
+use crate::kernel::store::{Purpose, Removal};
 use crate::kernel::undo::Renames;
 use crate::types::list::index::Index;
 use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
@@ -67,6 +67,8 @@ pub struct List<S: DotStore> {
     index: Option<Box<Index<S::Actor>>>,
     /// In an edit's delta: whether the edit has removed the stale slots.
     is_cleaned: bool,
+    /// In the removals for events: whether the list has shown. Its slots do not tell, because a concurrent move's slot stays.
+    has_shown: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +108,7 @@ impl<S: DotStore> PartialEq for List<S> {
 
 impl<S: DotStore> List<S> {
     fn of(slots: Seq<S::Actor, Slot<S::Actor>>, items: AwMap<ItemId<S::Actor>, Item<S>>) -> Self {
-        Self { slots, items, index: None, is_cleaned: false }
+        Self { slots, items, index: None, is_cleaned: false, has_shown: false }
     }
 
     /// Returns the number of elements.
@@ -170,7 +172,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
     }
 
     fn shows(&self) -> bool {
-        !self.is_empty()
+        !self.is_empty() || self.has_shown
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
@@ -201,7 +203,8 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         let slots = if removal.includes_hidden() { &self.slots } else { self.view() };
         let mut items = self.items.removed_by(&delta.items, removal);
         items.retain(|id| removal.includes_hidden() || !self.is_hidden(id));
-        Self::of(slots.removed_by(&delta.slots, removal), items)
+        let has_shown = removal.purpose == Purpose::Events && !self.is_empty();
+        Self { has_shown, ..Self::of(slots.removed_by(&delta.slots, removal), items) }
     }
 
     /// An inserted element stays whole if others have written in it.

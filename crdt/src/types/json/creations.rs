@@ -102,6 +102,7 @@ impl<A: Actor> Rivals<A> {
             let all = all.map(|(at, creation)| (at, owned(creation)));
             let equal = all.filter(|(_, other)| other.len() == contents.len() && is_part_of(other, &contents));
             self.winner = equal.min_by_key(|(_, other)| other.first().map(|(_, index, _)| *index)).map(|(at, _)| at);
+            debug_assert!(self.winner.is_some(), "the latest creation equals itself");
         }
     }
 
@@ -144,11 +145,11 @@ impl<A: Actor> Rivals<A> {
     }
 }
 
-/// Returns whether each element is also in the contents of an unedited creation, at the same offset.
+/// Returns whether each element is also in the contents of an unedited creation, at the same offset and in the same order.
+/// Offsets need not ascend, because an undo restores elements in the order of their ids.
 fn is_part_of<T: PartialEq>(part: &Owned<T>, whole: &Owned<T>) -> bool {
-    part.iter().all(|(offset, _, value)| {
-        whole.binary_search_by_key(offset, |(offset, ..)| *offset).is_ok_and(|at| whole[at].2 == *value)
-    })
+    let mut rest = whole.iter();
+    part.iter().all(|(offset, _, value)| rest.any(|(other_offset, _, other)| other_offset == offset && other == value))
 }
 
 fn holds_only<A: Actor>(element: &Json<A>, creation: &Creation<A>) -> bool {

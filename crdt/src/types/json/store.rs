@@ -80,6 +80,15 @@ impl<A: Actor> Json<A> {
         }
     }
 
+    /// Returns whether a delta removes anything here, shown or hidden. It visits only the places that the delta names.
+    fn loses_dots(&self, delta: &Self, removal: &Removal<A>) -> bool {
+        if removal.dots.is_empty() {
+            return false;
+        }
+        let removal = Removal { dots: removal.dots.clone(), is_named: removal.is_named, purpose: Purpose::Storage };
+        !self.removed_by(delta, &removal).is_bottom()
+    }
+
     /// Returns the value as it would be if only these dots were live.
     pub(super) fn restricted_to(&self, dots: &CausalContext<A>) -> Self {
         let (all, mut rest) = (crate::kernel::twins::held(self), Self::default());
@@ -299,7 +308,7 @@ impl<A: Actor> DotStore for Json<A> {
             let latest = self.fields.atoms.iter().max_by_key(|(dot, atom)| (atom.at, *dot));
             let deciding = latest.filter(|(_, atom)| has_other_kind(&atom.value)).map(|(dot, _)| dot);
             removed.atoms.retain(|dot, _| !is_loser(dot) || Some(dot) == deciding);
-        } else if removed.is_bottom() && !removal.dots.is_empty() && !self.part(&removal.dots).is_bottom() {
+        } else if removed.is_bottom() && self.loses_dots(delta, removal) {
             // Only hidden contents go. That can make another creation win, so the value counts as replaced.
             removed.atoms = self.fields.atoms.clone();
         }

@@ -45,9 +45,12 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     where
         A: 'l,
     {
-        let is_stale = |dot: &Dot<A>| self.index.as_ref().is_some_and(|index| index.stale.contains(dot));
         let placed = self.slots.dotted().take(self.slots.len());
-        placed.filter(move |(dot, _)| !is_stale(dot)).filter_map(|(_, slot)| self.element(&slot.item))
+        placed.filter(|(dot, _)| !self.is_stale(dot)).filter_map(|(_, slot)| self.element(&slot.item))
+    }
+
+    fn is_stale(&self, slot: &Dot<A>) -> bool {
+        self.index.as_ref().is_some_and(|index| index.stale.contains(slot))
     }
 
     fn element(&self, id: &ItemId<A>) -> Option<(&DotSet<A>, &S)> {
@@ -106,15 +109,16 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         slots.chain(self.presence_of(id).cloned()).collect()
     }
 
-    /// Iterates over the elements whose values a delta touches.
+    /// Iterates over the elements that a delta moves, or whose values it touches.
     pub(crate) fn elements_in<'l>(&'l self, delta: &'l Self) -> impl Iterator<Item = (&'l DotSet<A>, &'l S)>
     where
         A: 'l,
     {
-        delta.items.entries().keys().filter_map(|id| self.element(id))
+        let placed = delta.slots.dotted().map(|(_, slot)| &slot.item);
+        delta.items.entries().keys().chain(placed).filter_map(|id| self.element(id))
     }
 
-    /// Returns whether the elements that are present by these dots hold all of them, and no others. O(n).
+    /// Returns whether the elements that are present by these dots hold all of them and no others, and have not moved. O(n).
     pub(crate) fn is_intact(&self, dots: &CausalContext<A>) -> bool {
         let (mut inside, mut has_others) = (0, false);
         for (present, value) in self.all_elements() {
@@ -124,7 +128,7 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
                 value.each_dot(&mut |dot| if dots.contains(dot) { inside += 1 } else { has_others = true });
             }
         }
-        self.slots.each_dot(&mut |dot| inside += u64::from(dots.contains(dot)));
+        self.slots.each_dot(&mut |dot| inside += u64::from(dots.contains(dot) && !self.is_stale(dot)));
         inside == dots.len() && !has_others
     }
 }

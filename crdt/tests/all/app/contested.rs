@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 
 use crdt::prelude::*;
-use crdt::{ChangeEvent, Error, Memory, Options, State};
+use crdt::{ChangeEvent, Error, Memory, Options, PathSegment, State};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -23,6 +23,10 @@ enum Action {
     Delete(usize),
     Replace(usize),
     Move(usize, usize),
+    /// Moves an element to another member of the root.
+    MoveOut(usize),
+    /// Chooses a value of the first conflict.
+    Resolve(usize),
     Undo,
     Redo,
     /// Exchanges changes with another device.
@@ -37,7 +41,7 @@ type Step = (usize, Action);
 fn random_steps(seed: u64) -> Vec<Step> {
     let mut random = Rng::with_seed(seed);
     // Each run leaves out some actions, so that the others meet more often.
-    let kinds: Vec<u8> = (0..20).filter(|_| random.u8(..3) > 0).chain([0]).collect();
+    let kinds: Vec<u8> = (0..22).filter(|_| random.u8(..3) > 0).chain([0]).collect();
     let mut steps = Vec::new();
     for _ in 0..60 {
         let device = random.usize(..3);
@@ -55,6 +59,8 @@ fn random_steps(seed: u64) -> Vec<Step> {
             15 | 16 => Insert(index),
             17 => Delete(index),
             18 => Replace(index),
+            19 => MoveOut(index),
+            20 => Resolve(index % 2),
             _ => Move(index, random.usize(..4)),
         };
         steps.push((device, action));
@@ -85,6 +91,10 @@ fn edit(root: &mut Edit<'_, Json>, action: Action) -> Result<(), Error<ActorId>>
         (Delete(_), "object") => place.remove("a"),
         (Replace(at), "array") if len > 0 => place.index(at % len)?.set(json!([at])),
         (Move(from, to), "array") if len > 0 => place.array().move_to(from % len, to % len),
+        (MoveOut(at), "array") if len > 0 => {
+            let [source, target] = ["x", "y"].map(|name| PathSegment::Name(name.into()));
+            root.move_value(&[source, PathSegment::Index(at % len)], &[target])
+        }
         _ => Ok(()),
     }
 }
@@ -134,6 +144,11 @@ fn run(steps: &[Step]) -> Result<[Durable<Json, Memory>; 3], String> {
             Merge(other) => {
                 let [one, other] = devices.get_disjoint_mut([at, other]).unwrap();
                 one.document.merge(other.document.state()).unwrap();
+            }
+            Resolve(choice) => {
+                if let Some(conflict) = devices[at].document.all_conflicts().first() {
+                    devices[at].document.edit(|root| root.resolve(&conflict.id, choice)).unwrap();
+                }
             }
             Undo => _ = devices[at].document.undo().unwrap(),
             Redo => _ = devices[at].document.redo().unwrap(),
@@ -194,4 +209,17 @@ fn value_that_several_devices_restore_by_undo_shows_once() {
             }
         }
     }
+}
+
+#[test]
+fn restored_array_wins_in_any_order_of_its_elements() {
+    let steps = [(0, SetArray(1)), (1, SetArray(2)), (1, Move(0, 1)), (1, Remove), (1, Undo), (0, Sync(1))];
+    assert_eq!(run(&steps).unwrap()[0].to_value(), json!({"x": [1, 0]}));
+}
+
+#[test]
+fn concurrent_move_in_a_restored_array_counts_as_its_edit() {
+    let restored = [(0, SetArray(2)), (0, Sync(1)), (0, Remove), (0, Undo)];
+    let others = [(2, SetArray(1)), (0, Sync(2)), (1, Move(0, 1)), (0, Sync(1))];
+    assert_eq!(run(&[restored, others].concat()).unwrap()[0].to_value(), json!({"x": [1, 0]}));
 }

@@ -126,3 +126,19 @@ fn utf16_splices_of_a_long_text_match_a_string() {
     }
     assert_eq!(State::<Text>::load(&note.state().save()).unwrap(), *note.state());
 }
+
+#[test]
+fn key_of_a_list_is_removed_with_its_last_element_although_that_has_moved() {
+    let [mut a, mut b] = [1, 2].map(replica::<AwMap<u64, List<Text>>>);
+    for word in ["milk", "eggs"] {
+        a.edit(|lists| lists.at(1_u64).push()?.push(word)).unwrap();
+    }
+    sync(&mut a, &mut b).unwrap();
+    a.edit(|lists| lists.at(1_u64).move_to(0, 1)).unwrap();
+    a.edit(|lists| lists.at(1_u64).remove(0)).unwrap();
+    b.edit(|lists| lists.at(1_u64).remove(0)).unwrap();
+    let events = a.subscribe();
+    sync(&mut a, &mut b).unwrap();
+    assert_eq!(a.iter().count(), 0);
+    assert_eq!(Vec::from_iter(events.try_iter().map(|event| event.kind)), [ChangeKind::Removed]);
+}
