@@ -186,17 +186,17 @@ async fn waits_outlast_a_panic_in_an_edit_and_end_with_their_client() {
 
 #[tokio::test]
 async fn embedded_node_stops_when_it_is_dropped_and_starts_again_with_its_directory_and_port() {
-    let (data, mut address) = (tempfile::tempdir().unwrap(), None);
+    let data = tempfile::tempdir().unwrap();
+    // A port that the kernel has chosen, or its peer port, may go to another test's connection.
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], crate::support::three_free_ports()));
     for round in 1..=3 {
-        let builder = Node::builder().name("shop").data(data.path());
-        let node = if let Some(address) = address { builder.listen(address) } else { builder }.start().unwrap();
+        let node = Node::builder().name("shop").data(data.path()).listen(address).start().unwrap();
         let visits = node.open_async::<Visits>(&format!("visits:{round}")).await.unwrap();
         visits.edit_async(|pages| pages.at("index").add(1)).await.unwrap();
         timeout(TIMEOUT, visits.synced()).await.unwrap().unwrap();
         let mut redis = redis::Client::open(format!("redis://{}", node.address())).unwrap().get_connection().unwrap();
         assert_eq!(redis::cmd("DBSIZE").query::<u32>(&mut redis).unwrap(), round);
-        address = Some(node.address());
         drop((visits, node));
-        assert!(std::net::TcpStream::connect(address.unwrap()).is_err(), "the port is closed");
+        assert!(std::net::TcpStream::connect(address).is_err(), "the port is closed");
     }
 }
