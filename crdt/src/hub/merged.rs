@@ -396,7 +396,7 @@ impl<C: Synced> Merged<C> {
 fn is_sound<C: Synced>(state: &mut State<C>, delta: &Delta<C>) -> bool {
     let (inside, mut count) = (held(delta.touched()), 0_u64);
     delta.touched().each_stray(&C::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
-    let removed = state.removed_by(delta, Purpose::Storage).dots();
+    let removed = state.removed_by(delta, Purpose::AllDots).dots();
     let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed);
     if state.retired.first_unknown(&others).is_some() {
         state.retired = Retired::of(&**state, state.context());

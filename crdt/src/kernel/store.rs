@@ -224,12 +224,12 @@ pub(crate) enum Purpose {
     /// Reports the places at which a hidden removal can change a value or a conflict.
     Events,
     /// Reports every removal, also of bookkeeping.
-    Storage,
+    AllDots,
 }
 
 impl<A> Removal<A> {
     pub(crate) fn includes_hidden(&self) -> bool {
-        self.purpose == Purpose::Storage
+        self.purpose == Purpose::AllDots
     }
 }
 

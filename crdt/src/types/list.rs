@@ -67,8 +67,8 @@ pub struct List<S: DotStore> {
     index: Option<Box<Index<S::Actor>>>,
     /// In an edit's delta: whether the edit has removed the stale slots.
     is_cleaned: bool,
-    /// In the removals for events: whether the list has shown. Its slots do not tell, because a concurrent move's slot stays.
-    has_shown: bool,
+    /// In the removals for events: whether the list had elements. The removal of a concurrently moved one removes no slot.
+    had_elements: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +108,7 @@ impl<S: DotStore> PartialEq for List<S> {
 
 impl<S: DotStore> List<S> {
     fn of(slots: Seq<S::Actor, Slot<S::Actor>>, items: AwMap<ItemId<S::Actor>, Item<S>>) -> Self {
-        Self { slots, items, index: None, is_cleaned: false, has_shown: false }
+        Self { slots, items, index: None, is_cleaned: false, had_elements: false }
     }
 
     /// Returns the number of elements.
@@ -172,7 +172,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
     }
 
     fn shows(&self) -> bool {
-        !self.is_empty() || self.has_shown
+        !self.is_empty() || self.had_elements
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
@@ -203,8 +203,8 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         let slots = if removal.includes_hidden() { &self.slots } else { self.view() };
         let mut items = self.items.removed_by(&delta.items, removal);
         items.retain(|id| removal.includes_hidden() || !self.is_hidden(id));
-        let has_shown = removal.purpose == Purpose::Events && !self.is_empty();
-        Self { has_shown, ..Self::of(slots.removed_by(&delta.slots, removal), items) }
+        let had_elements = removal.purpose == Purpose::Events && !self.is_empty();
+        Self { had_elements, ..Self::of(slots.removed_by(&delta.slots, removal), items) }
     }
 
     /// An inserted element stays whole if others have written in it.

@@ -103,19 +103,16 @@ fn run_steady_jobs<T>(node: &Process, meanwhile: impl FnOnce() -> T) {
 #[ignore = "needs Celery, RQ, channels_redis, BullMQ and Sidekiq"]
 fn five_frameworks_run_every_job_once_on_three_nodes_and_on_one_that_grows_to_three() {
     let data = tempfile::tempdir().expect("a directory");
-    // The nodes share a disk. If that stalls for longer than their timeout, they rightly answer NOQUORUM.
-    let serve = |path: &str, flags: &[&str]| {
-        Process::serve(&data.path().join(path), &[&["--timeout-ms", "30000"], flags].concat())
-    };
     let join = |first: &Process, place: &str| {
-        let nodes = ["b", "c"].map(|name| serve(&format!("{place}/{name}"), &["--join", &first.peer_address()]));
+        let nodes = ["b", "c"]
+            .map(|name| Process::serve(&data.path().join(place).join(name), &["--join", &first.peer_address()]));
         let has_all = |shown: &str, what: &str| shown.matches(what).count() == 3;
         first.client().until("DOT.LAYOUT SHOW", |it| has_all(it, "alive\n1") && has_all(it, "serving\n1024"));
         nodes
     };
-    let first = serve("growing/a", &[]);
+    let first = Process::serve(&data.path().join("growing/a"), &[]);
     run_steady_jobs(&first, || join(&first, "growing"));
-    let first = serve("three/a", &[]);
+    let first = Process::serve(&data.path().join("three/a"), &[]);
     run_steady_jobs(&join(&first, "three")[0], || ());
 }
 

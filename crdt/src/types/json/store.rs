@@ -85,7 +85,7 @@ impl<A: Actor> Json<A> {
         if removal.dots.is_empty() {
             return false;
         }
-        let removal = Removal { dots: removal.dots.clone(), is_named: removal.is_named, purpose: Purpose::Storage };
+        let removal = Removal { dots: removal.dots.clone(), is_named: removal.is_named, purpose: Purpose::AllDots };
         !self.removed_by(delta, &removal).is_bottom()
     }
 
