@@ -28,7 +28,7 @@ const CONTINUES: u8 = 2;
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
     fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
         let twins = walk.leaf(self, stored);
-        stored[0].filter(|_| !twins.is_empty()).into_iter().for_each(|it| walk.follow(&it.anchored_on(&twins)));
+        stored[0].filter(|_| !twins.is_empty()).into_iter().for_each(|it| walk.follow_insertions(it, &twins));
     }
 
     const HAS_TREES: bool = true;
