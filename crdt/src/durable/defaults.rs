@@ -178,7 +178,7 @@ mod tests {
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::draft;
-    use crate::{Counter, Durable, Edit, Error, Json, Memory, StoreBytes, sync};
+    use crate::{Counter, Durable, Edit, Error, Json, Memory, StoreBytes, Text, sync};
 
     type Change<'c, S> = &'c dyn Fn(&mut Edit<'_, S>) -> Result<(), Error<ActorId>>;
 
@@ -231,6 +231,25 @@ mod tests {
             old.initialize(board(json!({"theme": "dark"}))).unwrap();
             assert_eq!((old.key("hint").is_some(), old.key("theme").is_some()), (!removes, has_theme));
             assert_eq!(old.to_value()["columns"].as_array().map(Vec::len), Some(2));
+        }
+    }
+
+    #[test]
+    fn an_insertion_after_the_defaults_of_both_releases_have_met_stays_in_its_place() {
+        for index in 0..=2 {
+            let hello = |text: &mut Edit<'_, Text>| text.push("Hi");
+            let (mut old, mut new) = (of_release(&hello), Durable::<Text, _>::in_memory());
+            new.initialize(hello).unwrap();
+            sync(&mut old, &mut new).unwrap();
+            let events = new.subscribe();
+            new.edit(|text| text.insert(index, "!")).unwrap();
+            sync(&mut old, &mut new).unwrap();
+            let mut expected = "Hi".to_owned();
+            expected.insert(index, '!');
+            assert_eq!(old.to_string(), expected);
+            assert_eq!(events.try_iter().count(), 1);
+            assert_eq!(new.undo(), Ok(true));
+            assert_eq!(new.to_string(), "Hi");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Takes an app's default values. A new device also stores them as its first change.
+//! Takes an app's default values, and stores them as the first change of a new replica.
 //!
 //! That *initial change* has no time, and an actor of its own that is derived from its bytes. So replicas with equal defaults
 //! make the same change.
@@ -24,11 +24,14 @@ where
 {
     /// Supplies the app's default values, and returns whether the replica was new. Call it at each start.
     ///
-    /// Supplying them is no write: the defaults that show are stored with the replica's next edit.
+    /// A new replica stores them at once, and syncs them. Any other shows those that it lacks, and stores them with its next edit.
     ///
     /// A default shows where nothing has been written, and loses against every edit. If several replicas supply the same
     /// default, it appears once. If an edit removes it, no version of the app brings it back. `change` runs on an empty
     /// object, and cannot be undone.
+    ///
+    /// Once it is stored, the default of a counter, text or list adds to what another replica has written there without it. So use
+    /// [`Self::show_defaults`] for a default that a later version of the app gives to an existing field.
     ///
     /// ```
     /// use crdt::prelude::*;
@@ -42,15 +45,29 @@ where
     /// ```
     ///
     /// # Errors
-    /// Those of [`Self::edit`].
+    /// Those of [`Self::edit`]. After an error of the storage the defaults show, and another call stores them.
     pub fn initialize<E: From<Error<A>>>(
+        &mut self,
+        change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        let is_new = self.show_defaults(change)?;
+        self.store_defaults_if_new(|_, delta| actor_of(delta))?;
+        Ok(is_new)
+    }
+
+    /// Like [`Self::initialize`], but a new replica too stores the defaults only with its next edit. A type with a
+    /// hand-written `DotStore` cannot show values that are not stored, so it stores them at once.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn show_defaults<E: From<Error<A>>>(
         &mut self,
         change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
         self.show_defaults_as(change, actor_of, |_, _| {})
     }
 
-    /// Like [`Self::initialize`]. `legacy_actor` derives the actor of 0.3.0 from the bytes of the change. A store that is
+    /// Like [`Self::show_defaults`]. `legacy_actor` derives the actor of 0.3.0 from the bytes of the change. A store that is
     /// written by hand still gets its defaults as one edit of that actor, and `before_storing` is called first.
     pub(crate) fn show_defaults_as<E: From<Error<A>>>(
         &mut self,
@@ -83,7 +100,6 @@ where
     }
 
     /// Stores the defaults that show, if the replica holds nothing. `actor_of` derives an actor from the bytes of the change.
-    #[cfg(feature = "hub")]
     pub(crate) fn store_defaults_if_new(
         &mut self,
         actor_of: impl FnOnce(&mut Self, &[u8]) -> ActorId,

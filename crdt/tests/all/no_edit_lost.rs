@@ -48,7 +48,11 @@ impl Environment {
 
     fn peer(&mut self, storage: &Memory, version: usize) -> Durable<Json, Memory> {
         let mut peer = self.empty_peer(storage);
-        peer.initialize(defaults(version)).unwrap();
+        if self.stores_defaults(version) {
+            peer.initialize(defaults(version)).unwrap();
+        } else {
+            peer.show_defaults(defaults(version)).unwrap();
+        }
         peer
     }
 

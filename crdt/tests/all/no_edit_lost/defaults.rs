@@ -62,7 +62,7 @@ fn typed_defaults_of_two_versions_count_once_whoever_edits_first() {
 #[test]
 fn shown_defaults_are_stored_with_the_first_edit_and_not_before() {
     let mut docs = [(); 2].map(|()| Doc::in_memory());
-    docs[0].initialize(|root| root.set(json!({"title": "Untitled"}))).unwrap();
+    docs[0].show_defaults(|root| root.set(json!({"title": "Untitled"}))).unwrap();
     assert!(docs[0].edit(|root| root.key("n").index(3).map(drop)).is_err());
     let [a, b] = &mut docs;
     sync(a, b).unwrap();
@@ -117,4 +117,33 @@ fn removed_default_stays_removed_beside_another_value_of_a_later_version() {
         set(&mut docs[1], "n", 1);
         assert_eq!(merged(&mut docs), (json!({"n": 1}), vec![]));
     }
+}
+
+#[test]
+fn initialized_replica_keeps_its_values_through_a_restart_and_syncs_them() {
+    let mut environment = Environment::new(0);
+    let storage = crdt::Memory::default();
+    let mut first = environment.empty_peer(&storage);
+    assert_eq!(first.initialize(|root| root.set(json!({"title": "Rome"}))), Ok(true));
+    assert_eq!(first.initialize(|root| root.set(json!({"other": 1}))), Ok(false));
+    assert_eq!(first.migrate("early", |_, root| root.key("migrated").set(true)), Ok(false));
+    assert_eq!(first.undo(), Ok(false));
+    assert_eq!(first.to_value(), json!({"title": "Rome"}));
+    drop(first);
+    let mut docs = [environment.empty_peer(&storage), Doc::in_memory()];
+    assert_eq!(merged(&mut docs), (json!({"title": "Rome"}), vec![]));
+}
+
+#[test]
+fn migration_runs_on_the_values_that_an_earlier_version_has_initialized() {
+    let mut environment = Environment::new(0);
+    let storage = crdt::Memory::default();
+    environment.empty_peer(&storage).initialize(|root| root.set(json!({"title": "Rome"}))).unwrap();
+    let mut later = environment.empty_peer(&storage);
+    later.initialize(|root| root.set(json!({"heading": ""}))).unwrap();
+    assert_eq!(
+        later.migrate("heading", |old, root| root.key("heading").set(old.to_value()["title"].clone())),
+        Ok(true)
+    );
+    assert_eq!(later.to_value()["heading"], "Rome");
 }
