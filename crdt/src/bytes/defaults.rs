@@ -10,7 +10,6 @@
 use causal::{ActorBytes, ActorId, CausalContext, Dot};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::Seq;
 use crate::bytes::{StoreBytes, StoreWriter};
 use crate::kernel::renaming::{FIRST_DEFAULT, Pairs, Renaming, from_counter, push_pair};
 use crate::kernel::twins::held;
@@ -210,19 +209,6 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
             self.name((old, new), twins_in_order.next(), is_wanted, is_taken);
         }
         crate::kernel::renaming::old_side(&self.twins[count..])
-    }
-
-    /// Notes the elements that were inserted beside `defaults`, and must be copied to their twins.
-    ///
-    /// An element that is anchored on a twin is in its place already, though its other anchor may be the tombstone of a default.
-    pub(crate) fn follow_insertions<T: Clone + PartialEq>(
-        &mut self,
-        sequence: &Seq<A, T>,
-        defaults: &CausalContext<A>,
-    ) {
-        let twins: CausalContext<A> = self.legacy_among(&held(sequence)).into_iter().collect();
-        let in_place = sequence.anchored_on(&twins);
-        self.follow(&sequence.anchored_on(defaults).minus(&in_place));
     }
 
     /// Notes stored dots that must be copied to a twin.

@@ -25,10 +25,25 @@ use crate::{DotStore as _, ItemBytes, StoreBytes, StoreReader, StoreWriter, Visi
 const ALIVE: u8 = 1;
 const CONTINUES: u8 = 2;
 
+impl<A: ActorBytes, T: Clone + PartialEq> Seq<A, T> {
+    /// Notes the elements that were inserted beside `defaults`, and must be copied to their twins.
+    ///
+    /// An element that is anchored on a twin is in its place already, though its other anchor may be the tombstone of a default.
+    pub(crate) fn follow_insertions(
+        &self,
+        defaults: &causal::CausalContext<A>,
+        walk: &mut crate::internal::Defaults<'_, A>,
+    ) {
+        let twins = walk.legacy_among(&crate::kernel::twins::held(self)).into_iter().collect();
+        let in_place = self.anchored_on(&twins);
+        walk.follow(&self.anchored_on(defaults).minus(&in_place));
+    }
+}
+
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
     fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
         let twins = walk.leaf(self, stored);
-        stored[0].filter(|_| !twins.is_empty()).into_iter().for_each(|it| walk.follow_insertions(it, &twins));
+        stored[0].filter(|_| !twins.is_empty()).into_iter().for_each(|it| it.follow_insertions(&twins, walk));
     }
 
     const HAS_TREES: bool = true;

@@ -25,7 +25,7 @@ impl<A: ActorBytes> Json<A> {
                 }
             };
             let text = stored[0].and_then(|it| it.fields.text.store()).filter(|_| !twins.is_empty());
-            return text.into_iter().for_each(|text| walk.follow_insertions(text.characters(), &twins));
+            return text.into_iter().for_each(|text| text.characters().follow_insertions(&twins, walk));
         };
         // An object gets the members that it lacks. An array that an edit has written gets no elements.
         let is_open = |it: &Self| {

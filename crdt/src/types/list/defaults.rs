@@ -66,7 +66,7 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
             let moved = list.slots.dotted().filter(|(_, slot)| twins.contains(&slot.item.0));
             let mut followers: CausalContext<A> = moved.map(|(dot, _)| dot).collect();
             followers.union(&twins.intersection(&slots));
-            walk.follow_insertions(&list.slots, &followers);
+            list.slots.follow_insertions(&followers, walk);
             walk.follow(&followers);
         }
     }
