@@ -12,21 +12,23 @@ pub enum Cost {
     Logged,
     Sent,
     Allocated,
+    Hops,
 }
 
 /// The name of each cost, and an amount that is too little to show growth, such as one page of a scan.
-const COSTS: [(&str, u64); 5] = [
+const COSTS: [(&str, u64); 6] = [
     ("records", 150),
     ("bytes read", 16_000),
     ("bytes logged", 2_000),
     ("bytes sent", 2_000),
     ("bytes allocated", 100_000),
+    ("hops between nodes", 4),
 ];
 
 const ALLOCATED_PER_LOADED_BYTE: u64 = 16;
 
 thread_local! {
-    static COUNTS: [Cell<u64>; 5] = const { [const { Cell::new(0) }; 5] };
+    static COUNTS: [Cell<u64>; 6] = const { [const { Cell::new(0) }; 6] };
 }
 
 pub fn count(cost: Cost, amount: usize) {
@@ -34,7 +36,7 @@ pub fn count(cost: Cost, amount: usize) {
 }
 
 #[derive(Clone, Copy)]
-pub struct Costs([u64; 5]);
+pub struct Costs([u64; 6]);
 
 impl Costs {
     /// Returns this thread's costs since the last call.
@@ -56,7 +58,9 @@ impl Costs {
         // A scan loads a whole page into the table, which a small key does not fill.
         allowed[Cost::Allocated as usize] +=
             ALLOCATED_PER_LOADED_BYTE * self.0[Cost::Read as usize].min(allowed[Cost::Read as usize]);
-        let at = (0..COSTS.len()).find(|at| self.0[*at] > factor * other.0[*at] + allowed[*at])?;
+        // Round trips must not grow even where the work does.
+        let factor_of = |at: usize| if at == Cost::Hops as usize { 1 } else { factor };
+        let at = (0..COSTS.len()).find(|at| self.0[*at] > factor_of(*at) * other.0[*at] + allowed[*at])?;
         Some(format!("{} {}, from {}", self.0[at], COSTS[at].0, other.0[at]))
     }
 }

@@ -73,6 +73,7 @@ impl Nodes {
 
     fn start(&mut self, view: Arc<View>, actor: Actor, mut disk: Disk) {
         let mut core = cluster::core(actor, Settings::default(), &[self.partition], &mut disk, &self.node);
+        core.set_connection_mask(u64::MAX);
         core.set_table_limit(usize::MAX);
         self.in_flight.push_back((self.replicas.len(), Event::View(Arc::clone(&view))));
         self.replicas.push(Replica { view, core, disk });
@@ -143,6 +144,7 @@ impl Nodes {
                 break;
             }
             write(self);
+            count(Cost::Hops, 1);
             let mut hop = Vec::from(std::mem::take(&mut self.in_flight));
             // A fetch overtakes the deltas, so that its receiver is behind.
             hop.sort_by_key(|(_, event)| !matches!(event, Event::Peer(_, Message::Fetch(..))));

@@ -1,11 +1,13 @@
-//! Without a fault, the commands of concurrent clients at any nodes are explained by some order on one Redis.
+//! Without a fault, the commands of concurrent clients at any nodes are explained by some order on one Redis. That order keeps
+//! each connection's, and real time between a write and any other command.
 //!
-//! The links between the nodes are delayed, so that a command with two steps leaves room for another.
+//! The links between the nodes are delayed, so that a command with two steps leaves room for another. In some rounds one node
+//! after another stalls, so that reads are hedged.
 
 mod trial;
 
 use std::fmt::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use self::trial::{LIBRARY, Script, Slots, Trial, Unit, Words, groups, split};
 use super::{connect, sorted};
@@ -14,6 +16,9 @@ use crate::support::{Client, Process, Redis, Value, chained_nodes, in_memory, re
 const DELAY_MS: u64 = 3;
 /// The trials that run at once. Each has its own keys and its own judge.
 const LANES: usize = 6;
+const STALL: Duration = Duration::from_millis(60);
+/// Beyond 32 prefixes, the whole database would be gathered.
+const GATHERS: u64 = 20;
 
 /// The commands on keys that no template has, with the reason.
 const NOT_DRAWN: &[(&str, &str)] = &[
@@ -57,18 +62,26 @@ fn call_all(client: &mut Client, commands: &[Words]) -> Vec<Value> {
     commands.iter().map(|_| normalized(&client.receive())).collect()
 }
 
+struct Observed {
+    reply: Value,
+    sent_at: Instant,
+    answered_at: Instant,
+}
+
 /// Returns the reply to each unit.
-fn play(script: &Script, client: &mut Client) -> Vec<Value> {
+fn play(script: &Script, client: &mut Client) -> Vec<Observed> {
+    let mut sent_at = Instant::now();
     if script.is_pipelined {
         send(client, &script.units.iter().flat_map(|unit| unit.commands.clone()).collect::<Vec<_>>());
     }
     let mut replies = Vec::new();
     for unit in &script.units {
         if !script.is_pipelined {
+            sent_at = Instant::now();
             send(client, &unit.commands);
         }
         let mut all: Vec<Value> = unit.commands.iter().map(|_| client.receive()).collect();
-        replies.push(normalized(&all.pop().unwrap()));
+        replies.push(Observed { reply: normalized(&all.pop().unwrap()), sent_at, answered_at: Instant::now() });
     }
     replies
 }
@@ -89,7 +102,7 @@ fn agrees(judge: &mut Client, unit: &Unit, ours: &Value) -> bool {
 /// A trial with the cluster's replies.
 struct History<'t> {
     trial: &'t Trial,
-    replies: Vec<Vec<Value>>,
+    replies: Vec<Vec<Observed>>,
     data: Vec<Value>,
 }
 
@@ -101,23 +114,43 @@ impl History<'_> {
         let mut done = vec![0; self.replies.len()];
         for &client in order {
             let unit = &self.trial.clients[client].units[done[client]];
-            if !agrees(&mut judge[client], unit, &self.replies[client][done[client]]) {
+            if !agrees(&mut judge[client], unit, &self.replies[client][done[client]].reply) {
                 return false;
             }
             done[client] += 1;
         }
-        let next: Vec<usize> = (0..done.len()).filter(|client| done[*client] < self.replies[*client].len()).collect();
+        let mut next: Vec<usize> =
+            (0..done.len()).filter(|client| done[*client] < self.replies[*client].len()).collect();
         if next.is_empty() {
             return call_all(&mut judge[0], &self.trial.reads) == self.data;
         }
+        next.retain(|client| self.may_be_next(*client, &done));
+        next.sort_by_key(|client| self.replies[*client][done[*client]].answered_at);
         next.into_iter().any(|client| self.is_explained(&[order, &[client]].concat(), judge))
+    }
+
+    /// Returns whether real time lets a client's next unit precede all others that are left. Two reads have no such order, because a
+    /// hedged one may miss a write that is not acknowledged yet.
+    fn may_be_next(&self, client: usize, done: &[usize]) -> bool {
+        let has_written = |client: usize, index: usize| {
+            self.trial.clients[client].units[index].is_plain_write && !self.replies[client][index].reply.is_error()
+        };
+        let sent_at = self.replies[client][done[client]].sent_at;
+        for (other, replies) in self.replies.iter().enumerate() {
+            for (index, earlier) in replies.iter().enumerate().skip(done[other]) {
+                if earlier.answered_at < sent_at && (has_written(other, index) || has_written(client, done[client])) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     fn describe(&self) -> String {
         let line = |commands: &[Words]| commands.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join("; ");
         let mut text = format!("after {}\n", line(&self.trial.setup));
         for (client, (script, replies)) in self.trial.clients.iter().zip(&self.replies).enumerate() {
-            for (unit, reply) in script.units.iter().zip(replies) {
+            for (unit, Observed { reply, .. }) in script.units.iter().zip(replies) {
                 let how = if script.is_pipelined { ", pipelined" } else { "" };
                 writeln!(text, "  client {client}{how}: {} => {reply}", line(&unit.commands)).unwrap();
             }
@@ -161,6 +194,30 @@ fn unexplained(trials: &[(Trial, bool)], nodes: &[Process]) -> Vec<String> {
     found
 }
 
+/// Draws the trials of a round, each with whether it needs JSON.
+fn draw_trials(slots: Slots, seed: &mut u64) -> Vec<(Trial, bool)> {
+    let groups = groups();
+    let all = groups.iter().flat_map(|group| group.templates.iter().map(move |template| (group, *template)));
+    let mut chosen = Vec::new();
+    if slots == Slots::Gathered {
+        let (gathering, others): (Vec<_>, Vec<_>) =
+            all.filter(|(_, it)| it.links_keys()).partition(|(_, it)| it.gathers);
+        chosen.extend(gathering);
+        chosen.extend(seeds::range(GATHERS).map(|seed| others[fastrand::Rng::with_seed(seed).usize(..others.len())]));
+    } else {
+        for (group, template) in all.filter(|(_, template)| template.suits(slots)) {
+            let repeats = seeds::range(if template.text.matches(" K").count() > 1 { 8 } else { 1 });
+            chosen.extend(repeats.map(|_| (group, template)));
+        }
+    }
+    let mut trials = Vec::new();
+    for (group, template) in chosen {
+        *seed += 1;
+        trials.push((Trial::new(*seed, group, template, slots), group.fill.starts_with("JSON")));
+    }
+    trials
+}
+
 fn check<const N: usize>(names: [&str; N], flags: &[&str], rounds: &[Slots]) {
     let data = tempfile::tempdir().unwrap();
     let flags = [&["--durability", "interval", "--timeout-ms", "10000"], flags].concat();
@@ -171,32 +228,32 @@ fn check<const N: usize>(names: [&str; N], flags: &[&str], rounds: &[Slots]) {
     nodes[0].client().run(&format!("DOT.FAULT DELAY {DELAY_MS}"));
     let (mut seed, mut found) = (N as u64 * 1_000_000, Vec::new());
     for &slots in rounds {
-        let mut trials = Vec::new();
-        for group in &groups() {
-            for &template in
-                group.templates.iter().filter(|it| slots == Slots::One || it.gathers == (slots == Slots::Gathered))
-            {
-                let repeats = match slots {
-                    Slots::Gathered => 1,
-                    _ if template.text.matches(" K").count() > 1 => seeds::range(8).count(),
-                    _ => seeds::range(1).count(),
-                };
-                for _ in 0..repeats {
-                    seed += 1;
-                    trials.push((Trial::new(seed, group, template, slots), group.fill.starts_with("JSON")));
-                }
-            }
+        for node in &nodes {
+            node.client().run(if slots == Slots::Batches {
+                "CONFIG SET cross-slot-transactions 1"
+            } else {
+                "CONFIG SET cross-slot-transactions 2"
+            });
         }
+        let trials = draw_trials(slots, &mut seed);
         let lanes = if slots == Slots::Gathered { 1 } else { LANES };
         std::thread::scope(|scope| {
             let threads: Vec<_> = trials
                 .chunks(trials.len().div_ceil(lanes))
                 .map(|lane| scope.spawn(|| unexplained(lane, &nodes)))
                 .collect();
+            let mut slow_nodes = nodes.iter().cycle();
+            while matches!(slots, Slots::One | Slots::Any) && !threads.iter().all(|thread| thread.is_finished()) {
+                let slow = slow_nodes.next().unwrap();
+                slow.signal("STOP");
+                std::thread::sleep(STALL);
+                slow.signal("CONT");
+                std::thread::sleep(3 * STALL);
+            }
             found.extend(threads.into_iter().flat_map(|thread| thread.join().unwrap()));
         });
         assert!(
-            slots == Slots::Gathered || nodes[0].client().info("gathered").is_empty(),
+            matches!(slots, Slots::Gathered | Slots::Any) || nodes[0].client().info("gathered").is_empty(),
             "a plain command has moved keys"
         );
     }
@@ -206,17 +263,23 @@ fn check<const N: usize>(names: [&str; N], flags: &[&str], rounds: &[Slots]) {
 #[test]
 #[ignore = "needs redis-server-8"]
 fn three_nodes_answer_as_one_redis() {
-    check(["a", "b", "c"], &[], &[Slots::One, Slots::Several, Slots::Gathered]);
+    check(["a", "b", "c"], &[], &[Slots::One, Slots::Several, Slots::Batches, Slots::Gathered]);
 }
 
 #[test]
 #[ignore = "scenarios: needs redis-server-8"]
 fn five_nodes_answer_as_one_redis() {
-    check(["a", "b", "c", "d", "e"], &[], &[Slots::One, Slots::Several]);
+    check(["a", "b", "c", "d", "e"], &[], &[Slots::One, Slots::Several, Slots::Batches]);
 }
 
 #[test]
 #[ignore = "scenarios: needs redis-server-8"]
 fn four_nodes_with_terms_answer_as_one_redis() {
-    check(["a", "b", "c", "d"], &["--conditional-quorum", "1"], &[Slots::One, Slots::Several]);
+    check(["a", "b", "c", "d"], &["--conditional-quorum", "1"], &[Slots::One, Slots::Several, Slots::Batches]);
+}
+
+#[test]
+#[ignore = "needs redis-server-8"]
+fn three_nodes_with_one_slot_order_all_keys_as_one_redis() {
+    check(["a", "b", "c"], &["--one-slot"], &[Slots::Any]);
 }

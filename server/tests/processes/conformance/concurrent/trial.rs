@@ -7,6 +7,10 @@ pub(super) const LIBRARY: &str = "#!lua name=trial\n\
     for word in line:gmatch('%S+') do words[#words + 1] = word end said[i] = redis.pcall(unpack(words)) end return said end\n\
     redis.register_function('run', run)";
 
+/// The most units of the first client, and of each other. The judge tries their interleavings.
+const DEEP_UNITS: usize = 10;
+const RIVAL_UNITS: usize = 2;
+
 /// The slots of a trial's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Slots {
@@ -14,8 +18,12 @@ pub(super) enum Slots {
     /// The clients share the keys of one slot, and each has others to itself. If each slot's part of a command is atomic, no
     /// client can then tell the cluster from one server.
     Several,
-    /// As `Several`, with the commands that gather their keys.
+    /// As `Several`, with transactions, scripts and the other commands that gather their keys. These move during the trial.
     Gathered,
+    /// As `Several`, with transactions that run as one batch for each slot. No command needs another slot's result.
+    Batches,
+    /// The clients share all keys, which have no tags. That needs `--one-slot`.
+    Any,
 }
 
 #[derive(Clone, Copy)]
@@ -26,12 +34,19 @@ pub(super) struct Template {
 }
 
 impl Template {
-    fn asks_slots_in_turn(self) -> bool {
-        self.text.contains(" K K") && (self.text.contains("POP") || self.text.starts_with("RENAMENX"))
+    /// Returns whether its effect on one key depends on another.
+    pub(super) fn links_keys(self) -> bool {
+        let passes_a_value =
+            ["STORE", "BITOP", "PFMERGE", "COPY", "RENAME"].iter().any(|name| self.text.contains(name));
+        self.gathers || passes_a_value || (self.text.contains(" K K") && self.text.contains("POP"))
     }
 
-    fn passes_a_value(self) -> bool {
-        ["STORE", "BITOP", "PFMERGE", "COPY", "RENAME"].iter().any(|name| self.text.contains(name))
+    pub(super) fn suits(self, slots: Slots) -> bool {
+        match slots {
+            Slots::One | Slots::Gathered | Slots::Any => true,
+            Slots::Several => !self.gathers,
+            Slots::Batches => !self.links_keys(),
+        }
     }
 }
 
@@ -68,6 +83,8 @@ pub(super) fn split(line: &str) -> Words {
 pub(super) struct Unit {
     pub(super) commands: Vec<Words>,
     pub(super) is_unordered: bool,
+    /// Whether it is the usual rival, which changes its key unless it fails.
+    pub(super) is_plain_write: bool,
 }
 
 pub(super) struct Script {
@@ -114,7 +131,7 @@ impl Generator<'_> {
     }
 
     fn template(&mut self) -> Template {
-        let allowed = self.group.templates.iter().filter(|it| !it.gathers || self.slots != Slots::Several);
+        let allowed = self.group.templates.iter().filter(|it| it.suits(self.slots));
         let any = *self.rng.choice(allowed.collect::<Vec<_>>()).unwrap();
         if self.rng.bool() { self.group.templates[0] } else { any }
     }
@@ -122,24 +139,15 @@ impl Generator<'_> {
     /// Returns a command: alone, or with another in a transaction, a script or both.
     fn unit(&mut self, template: Template, is_transaction: bool) -> Unit {
         let command = self.fill(template.text, None);
-        if !is_transaction && self.rng.bool() {
-            return Unit { commands: vec![command], is_unordered: template.is_unordered };
+        if !is_transaction && (self.slots == Slots::Several || self.rng.bool()) {
+            let is_plain_write = template.text == self.group.templates[0].text;
+            return Unit { commands: vec![command], is_unordered: template.is_unordered, is_plain_write };
         }
         let other = self.template();
         let mut commands = vec![command, self.fill(other.text, None)];
-        if self.slots == Slots::Several {
-            // A slot's part is in two steps if it needs another slot's reply to its own first step.
-            let shared = self.keys[0].clone();
-            if template.asks_slots_in_turn() {
-                commands[0] = self.fill(template.text, Some(&shared));
-            }
-            if other.asks_slots_in_turn() || (template.passes_a_value() && other.passes_a_value()) {
-                commands[1] = self.fill(other.text, Some(&shared));
-            }
-        }
         self.rng.shuffle(&mut commands);
         let has_script =
-            self.slots != Slots::Several && self.rng.bool() && !commands.concat().contains(&"BLOCK".to_owned());
+            self.slots != Slots::Batches && self.rng.bool() && !commands.concat().contains(&"BLOCK".to_owned());
         if has_script {
             let inner = commands.split_off(self.rng.usize(..2)).into_iter().map(|words| words.join(" "));
             commands.push(split(&format!("FCALL run 1 {}", self.keys[1])).into_iter().chain(inner).collect());
@@ -148,39 +156,49 @@ impl Generator<'_> {
             commands.insert(0, split("MULTI"));
             commands.push(split("EXEC"));
         }
-        Unit { commands, is_unordered: template.is_unordered || other.is_unordered || has_script }
+        Unit {
+            commands,
+            is_unordered: template.is_unordered || other.is_unordered || has_script,
+            is_plain_write: false,
+        }
     }
 
-    fn script(&mut self, first: Template) -> Script {
+    fn script(&mut self, first: Template, max_units: usize) -> Script {
         let mut units = Vec::new();
         let watches = self.slots == Slots::One && self.rng.u8(..5) == 0;
         if watches {
-            units.push(Unit { commands: vec![self.fill("WATCH K", None)], is_unordered: false });
+            units.push(Unit { commands: vec![self.fill("WATCH K", None)], is_unordered: false, is_plain_write: false });
         }
-        units.push(self.unit(first, watches));
-        if !watches && self.rng.bool() {
-            let second = self.template();
-            units.push(self.unit(second, false));
+        let needs_transaction = matches!(self.slots, Slots::Gathered | Slots::Batches) && !first.gathers;
+        let is_transaction = watches || (needs_transaction && max_units == DEEP_UNITS);
+        units.push(self.unit(first, is_transaction));
+        for _ in 1..if watches { 0 } else { self.rng.usize(1..=max_units) } {
+            // A command that is repeated among rivals shows whether it goes back in time.
+            let next = if self.rng.u8(..3) == 0 { first } else { self.template() };
+            units.push(self.unit(next, false));
         }
-        Script { units, is_pipelined: self.slots != Slots::Gathered && self.rng.bool() }
+        // A pipelined script may get TRYAGAIN for an undeclared key of another slot.
+        let has_script = units.iter().any(|unit| unit.commands[0][0] == "FCALL");
+        Script { units, is_pipelined: !(self.slots == Slots::Gathered && has_script) && self.rng.u8(..4) > 0 }
     }
 }
 
 impl Trial {
     /// Draws a trial whose first client sends `tested`. No other seed has its keys, or their prefix.
     pub(super) fn new(seed: u64, group: &Group, tested: Template, slots: Slots) -> Self {
-        let shared = ["a", "b"].map(|name| format!("{{t{seed}:}}{name}"));
+        let prefix = if slots == Slots::Any { format!("t{seed}:") } else { format!("{{t{seed}:}}") };
+        let shared = ["a", "b"].map(|name| format!("{prefix}{name}"));
         let mut generator = Generator { rng: Rng::with_seed(seed), group, slots, keys: Vec::new(), last_number: 0 };
         let mut trial = Self { setup: Vec::new(), clients: Vec::new(), reads: Vec::new() };
         let mut all_keys = shared.to_vec();
         for client in 0..generator.rng.usize(2..4) {
             generator.keys = shared.to_vec();
-            if slots != Slots::One {
+            if !matches!(slots, Slots::One | Slots::Any) {
                 generator.keys.extend(["c", "d"].map(|name| format!("t{seed}:{client}{name}")));
             }
             all_keys.extend_from_slice(&generator.keys[2..]);
             let first = if client == 0 { tested } else { generator.template() };
-            trial.clients.push(generator.script(first));
+            trial.clients.push(generator.script(first, if client == 0 { DEEP_UNITS } else { RIVAL_UNITS }));
         }
         for key in &all_keys {
             if generator.rng.u8(..5) > 0 {
