@@ -8,6 +8,7 @@
 mod causal_order;
 mod change_feed;
 mod moves;
+mod read_order;
 mod removals;
 mod retired_incarnations;
 mod slot_moves;
