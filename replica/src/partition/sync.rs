@@ -1,13 +1,16 @@
 //! Clock-based anti-entropy: a replica sends its clock, and receives the events it lacks with the cells they touched.
 //! The cost is proportional to what is missing.
 //!
-//! Answers are split between cells. A cell comes with all its missing events, so that its state is never ahead of the
-//! clock. If an event concerns a whole key, the whole key is sent. The receiver keeps the sender's residuals.
+//! Answers are split between cells. If an event concerns a whole key, the whole key is sent. The receiver keeps the sender's
+//! residuals.
+//!
+//! A long backlog is served one *window* of the log at a time. A cell's state may then show events that come in a later page.
+//! Those are added to its residual, so that a late delta cannot bring back a value which they have replaced.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::context::Context;
+use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::error::StoreError;
 use crate::id::Dot;
 use crate::message::{KeyState, MissingKeys};
@@ -20,8 +23,8 @@ use crate::partition::page_size::Receiver;
 use crate::record::{self, CellState, DotTable};
 use crate::store::Txn;
 
-/// More missing events than this are cheaper to stream.
-const MAX_PULLED_EVENTS: u64 = 65_536;
+/// The size of a packed event, by which a backlog is compared with a stream, and a window with a page.
+const PACKED_EVENT_BYTES: u64 = 16;
 
 /// Events, each with the place that it changed.
 type Events = Vec<(Dot, Place)>;
@@ -49,10 +52,14 @@ impl Partition {
 
     /// Returns about `page_bytes` of the keys that the missing events have touched.
     fn page_of_backlog(&self, txn: &Txn<'_>, missing: &Context, page_bytes: usize) -> Result<Backlog, StoreError> {
-        if missing.len() > MAX_PULLED_EVENTS {
+        let window_events = (page_bytes as u64 / PACKED_EVENT_BYTES).max(1).next_power_of_two();
+        let stream_bytes = self.bytes().unwrap_or(u64::MAX);
+        if missing.len() > window_events && missing.len() > stream_bytes / PACKED_EVENT_BYTES {
             return Ok(Backlog::Stream);
         }
-        let Some(touched) = self.touched_by(txn, missing)? else { return Ok(Backlog::Stream) };
+        let window = first_window(missing, window_events);
+        let later = missing.minus(&window);
+        let Some(touched) = self.touched_by(txn, &window)? else { return Ok(Backlog::Stream) };
 
         let mut keys = Vec::new();
         let mut bytes = 0;
@@ -63,31 +70,36 @@ impl Partition {
             }
             let room = page_bytes - bytes;
             // The removal of a key does not name its cells, so the receiver needs all of them.
-            let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
+            let (mut state, mut is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
                 (self.whole_key_state(txn, key, events)?, true)
             } else {
                 self.some_cells_state(txn, key, events, room)?
             };
 
             let cell_bytes: usize = state.cells.iter().map(|(id, cell)| size_of_cell(id, cell)).sum();
-            let event_bytes = size_of_events(&state.events);
-            // A stream splits a key between its cells and lists no events. It would not make one large cell smaller.
-            let can_be_streamed = state.cells.len() > 1 || event_bytes > page_bytes;
-            if cell_bytes + event_bytes > page_bytes && can_be_streamed {
+            // A stream splits a key between its cells. That is worth sending all other keys only if they are few.
+            let is_too_large = cell_bytes > self.limits.state_bytes / 2 || cell_bytes as u64 > stream_bytes / 4;
+            if cell_bytes > page_bytes && state.cells.len() > 1 && is_too_large {
                 return Ok(Backlog::Stream);
             }
-            bytes += cell_bytes + event_bytes;
+            // The events of a hot cell may not fit. Each further page repeats its state, so it gets at least as much room as that.
+            let count = fitting_events(&state.events, page_bytes.max(cell_bytes));
+            is_all &= count == state.events.len();
+            let mut undelivered: Context = state.events.drain(count..).map(|(dot, _)| dot).collect();
+            undelivered.union(&later);
+            state.residual.union(&undelivered);
+            bytes += cell_bytes + size_of_events(&state.events);
             keys.push(state);
             if !is_all {
                 break;
             }
             keys_left -= 1;
         }
-        Ok(Backlog::Keys(keys, keys_left > 0))
+        Ok(Backlog::Keys(keys, keys_left > 0 || !later.is_empty()))
     }
 
     /// The missing events by key; nothing if the log lacks any, or one concerns the whole partition.
-    pub(super) fn touched_by(
+    pub(crate) fn touched_by(
         &self,
         txn: &Txn<'_>,
         missing: &Context,
@@ -204,6 +216,30 @@ impl Partition {
         }
         Ok(merged)
     }
+}
+
+/// Returns the first of the missing events: all if they are few, or else those of one aligned range of one node's counters. The
+/// range stays the same from page to page, so each cell is sent once for it.
+fn first_window(missing: &Context, events: u64) -> Context {
+    let Some((first, _)) = missing.stretches().next().filter(|_| missing.len() > events) else {
+        return missing.clone();
+    };
+    let counter = (first.counter | (events - 1)).min(MAX_RUN_EVENTS);
+    let mut range = Context::new();
+    range.insert_stretch(&first, &Dot { counter, ..first });
+    missing.intersection(&range)
+}
+
+/// Returns how many of the events fit, at least one.
+fn fitting_events(events: &[(Dot, Place)], room: usize) -> usize {
+    let mut bytes = 0;
+    for (index, event) in events.iter().enumerate() {
+        bytes += size_of_events(std::slice::from_ref(event));
+        if bytes > room {
+            return index.max(1);
+        }
+    }
+    events.len()
 }
 
 /// Estimates the size of a cell in a message.

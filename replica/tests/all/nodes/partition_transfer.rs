@@ -78,15 +78,20 @@ fn unthrottled_full_sync_sends_every_requested_chunk_immediately() {
 /// Each event in a pull reply named its key: 65,536 increments of a counter with a 16 KiB name made one message of 1
 /// GiB.
 #[test]
-fn anti_entropy_falls_back_to_full_sync_when_writes_to_a_long_key_exceed_the_reply_size_limit() {
+fn writes_to_a_long_key_are_pulled_in_pages_within_the_reply_size_limit() {
     let mut nodes = Nodes::new(3, Settings { answer_bytes: 64 * 1024, ..Settings::default() });
     let key = "k".repeat(16 * 1024);
-    for _ in 0..8 {
+    nodes.up(&[0, 1]);
+    for _ in 0..20 {
         nodes.send(0, request(&key, Operation::Write(Write::Increment(CellId::value(), 1))));
     }
-    let from = nodes.id(2);
-    let sent = nodes.handle(0, Event::Peer(from, Message::Pull(partition(), Context::new())));
-    assert!(matches!(sent[..], [(_, Message::MustStream(_))]), "{} messages", sent.len());
+    nodes.lose(|_, _, message| {
+        assert!(postcard::to_allocvec(message).unwrap().len() < 2 * 64 * 1024);
+        false
+    });
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(40);
+    assert!(nodes.contents(2).cells == nodes.contents(0).cells);
 }
 
 /// A source that cannot read a range must say so, or the receiver keeps asking it.
