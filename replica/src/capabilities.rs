@@ -106,10 +106,12 @@ impl Capabilities {
     pub const LIVE_MOVES: Self = Self(137_438_953_472);
     /// Freezes partitions for a save.
     pub const SNAPSHOTS: Self = Self(274_877_906_944);
-    /// Applies [patches](crate::Patch) of strings and takes [digests](crate::Core::send_digests). Its application searches by place in a rank index.
+    /// Applies [patches](crate::Patch) of strings. Its application searches by place in a rank index.
     pub const PATCHES: Self = Self(549_755_813_888);
+    /// Exchanges clocks for reads, in bundles and with forwarded requests. Its application shares scripts and cursors between nodes.
+    pub const READ_BARRIERS: Self = Self(1_099_511_627_776);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::PATCHES.with_earlier();
+    pub const OURS: Self = Self::READ_BARRIERS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -140,6 +142,11 @@ impl Message {
         }
         if let Message::Term(..) | Message::Detour(..) = self {
             return theirs.has(Capabilities::TERMS).then_some(Cow::Borrowed(self));
+        }
+        if let Message::ForwardWithClock(ticket, request, _) = self
+            && !theirs.has(Capabilities::READ_BARRIERS.with_earlier())
+        {
+            return Message::Forward(*ticket, request.clone()).into_understood(theirs).map(Cow::Owned);
         }
         if !theirs.has(Capabilities::PATCHES) && self.changes().iter().any(Change::is_patch) {
             return None;

@@ -41,9 +41,7 @@ use crate::core::active_expiry::ActiveExpiry;
 use crate::core::bundles::Bundles;
 use crate::core::checkpoint::Output;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{
-    Caller, Hedges, LaggingRead, OrderingQueue, PendingRequest, Queue, QueuedRequest, WriteBack,
-};
+use crate::core::coordinate::{Caller, Hedges, OldRoute, PendingRequest, Pipelines, Queue, WriteBack};
 use crate::core::durability::Deferred;
 use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
@@ -100,8 +98,6 @@ pub struct Core {
     moves_keys: bool,
     /// See [`Core::send_patches`].
     sends_patches: bool,
-    /// See [`Core::send_digests`].
-    sends_digests: bool,
     deferred_patches: BTreeMap<PartitionId, std::collections::VecDeque<patches::DeferredPatch>>,
     partitions: Partitions,
     /// The records of the partitions that are in memory.
@@ -125,12 +121,14 @@ pub struct Core {
     refused_hint_count: u64,
     /// Partitions with no reachable owner for which this node had no room to take a write.
     partitions_without_hint_room: BTreeSet<PartitionId>,
-    /// Requests that wait so that they do not overtake earlier ones, by partition and locality.
-    ordering_queues: BTreeMap<Route, OrderingQueue>,
-    /// Requests that wait until this replica has every write that their client session has seen, or has ended a step.
-    parked_requests: BTreeMap<PartitionId, Vec<QueuedRequest>>,
-    /// Quorum reads that have found this replica behind, and wait for it to catch up.
-    lagging_reads: BTreeMap<PartitionId, Vec<LaggingRead>>,
+    /// The requests that have not been executed or forwarded yet.
+    pipelines: Pipelines,
+    /// The routes whose coordinator has changed while requests were in flight.
+    old_routes: BTreeMap<Route, OldRoute>,
+    /// The copies that reads have found to differ from this node's since the last tick.
+    read_repairs: BTreeSet<(PartitionId, NodeId)>,
+    /// The size of recent results of reads. It rises at once and decays gradually.
+    recent_result_bytes: usize,
     terms: coordinate::Terms,
     /// Whether the node is about to stop, and leaves coordination to the next owner.
     is_leaving: bool,
@@ -222,7 +220,6 @@ impl Core {
             is_only_node: false,
             moves_keys: false,
             sends_patches: false,
-            sends_digests: false,
             deferred_patches: BTreeMap::new(),
             table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
             output: Output::default(),
@@ -236,9 +233,10 @@ impl Core {
             hedges: Hedges::default(),
             refused_hint_count: 0,
             partitions_without_hint_room: BTreeSet::new(),
-            ordering_queues: BTreeMap::new(),
-            parked_requests: BTreeMap::new(),
-            lagging_reads: BTreeMap::new(),
+            pipelines: Pipelines::default(),
+            old_routes: BTreeMap::new(),
+            read_repairs: BTreeSet::new(),
+            recent_result_bytes: 0,
             terms,
             is_leaving: false,
             waiting: WaitingPieces::default(),
@@ -318,7 +316,7 @@ impl Core {
     /// Returns whether a request still waits for other nodes.
     #[must_use]
     pub fn has_requests_in_flight(&self) -> bool {
-        !self.pending_requests.is_empty() || !self.queue.is_empty()
+        !self.pending_requests.is_empty() || !self.queue.is_empty() || !self.pipelines.is_empty()
     }
 
     /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.
@@ -339,9 +337,7 @@ impl Core {
         };
         match event {
             Event::Client(id, request) => {
-                if let Some(request) = self.try_fast(turn, Caller::Answer(Origin::Client(id)), request) {
-                    self.on_client(turn, id, request);
-                }
+                self.on_request(turn, Caller::Answer(Origin::Client(id)), Box::new(request), None);
             }
             Event::Peer(from, message) => self.on_message(turn, from, message),
             Event::Flushed(seq) => self.on_flushed(turn, seq),
@@ -357,7 +353,7 @@ impl Core {
                 self.partitions.iter_mut().for_each(|partition| partition.set_actor(me));
             }
         }
-        if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
+        if self.timers_due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
             self.send_hedges(turn);
             self.send_streams(turn);
             self.sweep_next(turn);
@@ -377,9 +373,13 @@ impl Core {
     }
 
     /// Starts the requests that an event has let through, and completes its answers, which begin at this index.
+    #[inline]
     fn end_event(&mut self, turn: &mut TurnState<'_>, only_partition: Option<PartitionId>, first_action_index: usize) {
-        if !self.ordering_queues.is_empty() {
-            self.dispatch_queued(turn, only_partition);
+        if !self.old_routes.is_empty() {
+            self.end_old_routes(turn.now.mono_ms, only_partition);
+        }
+        if self.pipelines.has_woken() {
+            self.advance_woken(turn);
         }
         if !self.retried_writes.is_empty() {
             self.mark_retries_uncertain(&mut turn.out[first_action_index..]);
@@ -390,6 +390,10 @@ impl Core {
     /// Without it the work waits for the next [`Event::Tick`].
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
+        if self.pipelines.has_woken() { Some(self.last_event_ms) } else { self.timers_due_ms() }
+    }
+
+    fn timers_due_ms(&self) -> Option<u64> {
         let work = [
             self.hedges.next_ms(),
             self.outbound_streams.next_ms(),
@@ -480,7 +484,8 @@ impl Core {
         }
         self.watch_waiting(turn);
         self.expire_requests(turn);
-        self.resume_all_waiters(turn);
+        self.begin_pipeline_round(turn);
+        self.read_repairs.clear();
         if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
             self.truncate_logs(turn);
         }

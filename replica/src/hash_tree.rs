@@ -27,6 +27,7 @@ const _: () = assert!(LEAVES == FANOUT * FANOUT && LEAVES.is_power_of_two(), "th
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashTree {
     leaves: Box<[u64]>,
+    root: u64,
 }
 
 impl Default for HashTree {
@@ -39,7 +40,7 @@ impl HashTree {
     /// Creates the tree of an empty partition. It takes 8 KiB.
     #[must_use]
     pub fn new() -> Self {
-        Self { leaves: vec![0; LEAVES].into_boxed_slice() }
+        Self { leaves: vec![0; LEAVES].into_boxed_slice(), root: 0 }
     }
 
     /// Updates the digest of a key. A key without cells has the digest 0. O(1).
@@ -49,13 +50,15 @@ impl HashTree {
 
     /// As [`HashTree::replace`], given the key's hash.
     pub(crate) fn replace_hashed(&mut self, hash: u64, before: u64, after: u64) {
-        self.leaves[leaf_of_hash(hash)] ^= contribution(hash, before) ^ contribution(hash, after);
+        let change = contribution(hash, before) ^ contribution(hash, after);
+        self.leaves[leaf_of_hash(hash)] ^= change;
+        self.root ^= change;
     }
 
-    /// Returns the digest of all keys. O(leaves).
+    /// Returns the digest of all keys. O(1).
     #[must_use]
     pub fn root(&self) -> u64 {
-        self.leaves.iter().fold(0, |digest, leaf| digest ^ leaf)
+        self.root
     }
 
     /// Returns the digests of the inner nodes.

@@ -240,8 +240,20 @@ impl Replicas {
         layout.owners().saturating_sub(layout.required_owners(need, self.majority()))
     }
 
+    /// Returns whether there is one layout, and the owners among `nodes` are a quorum whichever others can answer.
+    #[inline]
+    pub(crate) fn has_enough_owners(&self, need: QuorumCounts, nodes: &[NodeId]) -> bool {
+        let [layout] = &self.layout_quorums[..] else { return false };
+        let needed = usize::from(need.nodes.max(need.owners));
+        nodes.len() >= needed && layout.serving_owners.iter().filter(|node| nodes.contains(node)).count() >= needed
+    }
+
     /// Returns whether `nodes` is a quorum in every current layout, given that only `possible` can answer.
-    fn is_quorum(&self, need: QuorumCounts, nodes: &[NodeId], possible: &[NodeId]) -> bool {
+    #[inline]
+    pub(crate) fn is_quorum(&self, need: QuorumCounts, nodes: &[NodeId], possible: &[NodeId]) -> bool {
+        if self.has_enough_owners(need, nodes) {
+            return true;
+        }
         let stand_ins = |of: &[NodeId]| of.iter().filter(|node| !self.serving.contains(node)).count();
         let by_layout = |LayoutQuorum { serving_owners: quorum, lost_copies: lost, .. }: &LayoutQuorum| {
             let owners = |of: &[NodeId]| quorum.iter().filter(|node| of.contains(node)).count();

@@ -21,6 +21,9 @@ pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};
 pub use term::TermMessage;
 
+/// A digest that no key has. A node that is asked with it answers with its state and clock.
+pub(crate) const NO_DIGEST: u64 = u64::MAX;
+
 /// A correlation id that matches a reply to its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
@@ -92,6 +95,7 @@ impl Message {
         match self {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
+            | Message::ForwardWithClock(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => of_request(request),
             Message::Delta(.., changes)
@@ -112,12 +116,21 @@ impl Message {
         }
     }
 
+    /// Returns the question for a node's clock. Every release answers it with a state that has no cells.
+    pub(crate) fn clock_query(ticket: Ticket, partition: PartitionId) -> Self {
+        Message::Fetch(ticket, partition, ByteString::default(), Read::Cells(Vec::new()), NO_DIGEST)
+    }
+
     /// Returns whether this is a forwarded request, which needs an answer.
     #[must_use]
     pub fn is_request(&self) -> bool {
         matches!(
             self,
-            Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..) | Message::Detour(..)
+            Message::Forward(..)
+                | Message::ForwardRead(..)
+                | Message::ForwardWithClock(..)
+                | Message::ForwardWrite(..)
+                | Message::Detour(..)
         )
     }
 
@@ -148,6 +161,7 @@ impl Message {
         match self {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
+            | Message::ForwardWithClock(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => request.timeout_ms.map(u64::from),
             Message::Bundle(bundle) => bundle.timeout_ms.map(u64::from),
@@ -160,6 +174,7 @@ impl Message {
     pub fn after(mut self, waited_ms: u64) -> Option<Self> {
         if let Message::Forward(_, request)
         | Message::ForwardRead(_, request, _)
+        | Message::ForwardWithClock(_, request, _)
         | Message::ForwardWrite(_, request)
         | Message::Detour(_, request) = &mut self
             && let Some(timeout_ms) = &mut request.timeout_ms
@@ -256,8 +271,7 @@ pub enum Message {
     Stream(PartitionId, Option<Cursor>),
     /// The contents of a partition between two cursors.
     Streamed(PartitionId, Box<StreamedRange>),
-    /// A read forwarded by an owner, with the digest of its own result. If the coordinator's digest matches, two owners
-    /// have been read already.
+    /// A read forwarded by an owner before 0.5.0, with the digest of its own result. The digest is ignored.
     ForwardRead(Ticket, Request, u64),
     /// Requests an [`OwnerReport`] on a key, once all that the receiver now has of the partition is on disk.
     InspectStored(Ticket, PartitionId, ByteString),
@@ -295,6 +309,8 @@ pub enum Message {
     Term(PartitionId, Box<TermMessage>),
     /// Asks the receiver to forward a request to a coordinator that the sender cannot reach.
     Detour(Ticket, Request),
+    /// A read or a listing forwarded by an owner, with its clock, which counts towards the read quorum.
+    ForwardWithClock(Ticket, Request, Box<Context>),
 }
 
 /// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
@@ -425,6 +441,13 @@ pub enum Compared {
     States(Vec<KeyState>),
 }
 
+impl Compared {
+    /// Returns whether it asks the receiver to compare, which it can only while it has the sender's clock.
+    pub(crate) fn is_question(&self) -> bool {
+        matches!(self, Compared::Root(..) | Compared::Leaves(_) | Compared::Want(_))
+    }
+}
+
 /// The sender's status, sent with its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockNote {
@@ -445,7 +468,12 @@ impl Message {
     /// Returns whether the message carries bootstrap or repair data, which no client waits for.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
-        matches!(self, Message::Missing(..) | Message::Streamed(..) | Message::PageWithNeeds(..) | Message::Verify(..))
+        match self {
+            Message::Missing(..) | Message::Streamed(..) | Message::PageWithNeeds(..) => true,
+            // A question has no data, and must keep its place among the deltas.
+            Message::Verify(_, comparison) => !comparison.what.is_question(),
+            _ => false,
+        }
     }
 
     /// Returns whether the message is a delta that no node acknowledges, so that it may wait briefly for a batch.
@@ -465,7 +493,7 @@ impl Message {
         let is_sweep = |request: &Request| matches!(request.operation, Operation::Map { .. });
         match self {
             Message::Pull(..) | Message::Stream(..) => true,
-            Message::Forward(_, request) => is_sweep(request),
+            Message::Forward(_, request) | Message::ForwardWithClock(_, request, _) => is_sweep(request),
             _ => self.is_bulk(),
         }
     }
@@ -476,6 +504,7 @@ impl Message {
         match self {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
+            | Message::ForwardWithClock(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => request.partition,
             Message::Bundle(bundle) => bundle.partition,

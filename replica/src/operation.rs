@@ -60,6 +60,25 @@ impl Request {
         Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Exposure::default() }
     }
 
+    /// Returns whether it reads or writes keys.
+    #[inline]
+    pub(crate) fn is_keyed(&self) -> bool {
+        matches!(self.operation, Operation::Write(_) | Operation::Read(_))
+    }
+
+    /// Returns whether it lists or counts the keys of its partition, and asks for more than one node's knowledge.
+    #[inline]
+    pub(crate) fn is_listing(&self) -> bool {
+        use Operation::{Census, Count, Map, Scan};
+        matches!(self.operation, Scan { .. } | Count | Map { .. } | Census { .. }) && self.quorum.nodes != Some(1)
+    }
+
+    /// Returns whether it must show the writes of a read quorum.
+    #[inline]
+    pub(crate) fn is_quorum_read(&self) -> bool {
+        matches!(self.operation, Operation::Read(_)) || self.is_listing()
+    }
+
     pub(crate) fn route(&self) -> Route {
         Route { partition: self.partition, locality: self.quorum.locality }
     }
@@ -273,7 +292,7 @@ pub enum Read {
         count: u32,
     },
     /// The key's summary, and the result of a read-only procedure ([`Procedures::look`](crate::Procedures::look)) on
-    /// the coordinator. Other owners compare the whole key. A coordinator without
+    /// the coordinator. A coordinator without
     /// [`Capabilities::LOOKS`](crate::Capabilities::LOOKS) is not asked.
     Call(ByteString),
 }

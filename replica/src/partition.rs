@@ -85,7 +85,6 @@ pub use noted::{Noted, WriteNote};
 pub(crate) use page_size::Receiver;
 pub(crate) use pending::{PendingWrite, Sweep, WriteEnv};
 pub use plain::Applied;
-pub(crate) use plain::Value;
 pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
 pub use reach::Locate;

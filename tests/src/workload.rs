@@ -77,7 +77,7 @@ impl Clients for Workload {
             self.calls.insert(id);
         }
         if key == PAGE && dice.percent(70) {
-            // Only the fast path sends patches and digests.
+            // Only the default quorum allows patches, and reads of a copy that does not coordinate.
             return Request::new(partition, key, operation);
         }
         let number = |dice: &mut Dice| [Some(1), Some(2), None][dice.below(3)];

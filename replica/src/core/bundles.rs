@@ -87,6 +87,8 @@ struct PartitionRoute {
 pub(super) struct Bundles {
     /// The nodes that read bundles.
     readers: BTreeSet<NodeId>,
+    /// Whether they also read the items that ask for clocks and report them.
+    pub(super) has_clock_items: bool,
     /// The current members, in the order of their ids. Empty if none reads bundles.
     pub(super) members: Vec<Member>,
     /// The members for which there are items.
@@ -116,7 +118,7 @@ impl Bundles {
         self.members[usize::from(member)].actor.node
     }
 
-    /// Adds a delta, request or check for a member. One that reads no bundles is an unreachable owner, and gets nothing.
+    /// Adds a delta, request or clock for a member. One that reads no bundles is an unreachable owner, and gets nothing.
     #[inline]
     pub(super) fn add(
         &mut self,

@@ -19,9 +19,14 @@ impl Core {
             // The wall clock was set back. Reset, so that new writes are not dated in the future.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
+        WriteEnv { timestamp: self.hlc.tick(now.wall_ms), ..self.read_env(now.wall_ms) }
+    }
+
+    /// As [`Core::env`], for a call that writes nothing. Its time may be another node's, so it leaves this node's clock as it is.
+    pub(super) fn read_env(&self, wall_ms: u64) -> WriteEnv {
         WriteEnv {
-            timestamp: self.hlc.tick(now.wall_ms),
-            wall_ms: now.wall_ms,
+            timestamp: self.hlc.last().max(HybridClock::new(MAX_DRIFT_MS).tick(wall_ms)),
+            wall_ms,
             is_blind: false,
             allows_per_value_ttls: self.settings.labels_ttls,
             expiry_sweep: None,

@@ -2,23 +2,22 @@
 //!
 //! A request takes these steps, unless the [`fast`] path takes it:
 //!
-//! 1. [`route`] finds its coordinator, and forwards it if that is another node.
-//! 2. [`Core::coordinate`] works out its quorum, and checks that it can run now.
-//! 3. [`mod@write`] applies a write and sends its delta. [`read`] reads this node's copy and asks other nodes to compare.
-//! 4. It waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
+//! 1. It waits for its turn in the [`pipeline`] of its connection.
+//! 2. [`route`] finds its coordinator, and forwards it if that is another node.
+//! 3. [`read`] answers a read once this node has the writes of a quorum. [`mod@write`] applies a write and sends its delta.
+//! 4. A write or a forwarded request waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
 //! 5. [`pending`] counts the responses, and answers once the quorum is reached, impossible or timed out.
 
+mod catch_up;
 mod explain;
 mod fast;
 mod hedge;
-mod in_place;
-mod lagging;
 mod long;
 mod pending;
+mod pipeline;
 mod read;
 mod retry;
 mod route;
-mod session;
 mod terms;
 mod whole_partition;
 mod write;
@@ -26,8 +25,8 @@ mod write;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::coordinate::fast::LocalResult;
-use crate::core::coordinate::read::PendingRead;
+use crate::core::coordinate::pipeline::Unstarted;
+use crate::core::coordinate::read::MergedRead;
 use crate::core::read_budget::Reservation;
 use crate::core::{Core, Durability, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
@@ -40,9 +39,9 @@ pub use fast::Brief;
 pub(super) use fast::{Caller, Queue};
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
-pub(super) use in_place::OrderingQueue;
-pub(super) use lagging::LaggingRead;
-pub(super) use session::{QueuedRequest, WriteBack};
+pub(super) use pipeline::Pipelines;
+pub(super) use read::WriteBack;
+pub(super) use route::OldRoute;
 pub(super) use terms::Terms;
 pub(super) use write::CALL_BYTES_PER_RECORD;
 
@@ -77,7 +76,7 @@ pub(super) struct PendingRequest {
 #[derive(Debug)]
 enum Awaited {
     Write(Box<Written>),
-    Read(Box<PendingRead>),
+    Read(Box<MergedRead>),
     Explain {
         nodes: Vec<(NodeId, Part)>,
         reports: BTreeMap<NodeId, OwnerReport>,
@@ -90,11 +89,9 @@ enum Awaited {
         write: Option<Box<Request>>,
         /// A write that may be retried only once the node's process is known to have exited.
         retry_on_exit: Option<Box<Request>>,
-        /// The time until which an answer is awaited after the node became unreachable (`in_place.rs`), even if it is
+        /// The time until which an answer is awaited after the node became unreachable (`route/changes.rs`), even if it is
         /// reachable again by then.
         grace_until_ms: Option<u64>,
-        /// This node's own result of a read, which is the answer if the other node reports the same digest.
-        local_result: Option<Box<LocalResult>>,
     },
 }
 
@@ -108,23 +105,12 @@ struct Task {
     has_session: bool,
     /// Whether it is acknowledged by the votes of a term.
     is_in_term: bool,
-    /// Whether a read fetches the state of its key however large that is.
-    compares_states: bool,
     /// Whether the answer may reveal dots and contexts, or only values.
     exposure: Exposure,
-    /// For a forwarded request: the forwarding node, and whether it has read its own copy or counts the acks.
-    forwarder: Option<(NodeId, ForwarderRole)>,
+    /// Whether the owner that has forwarded a write counts its acknowledgements.
+    forwarder_counts_acks: bool,
     /// The digest of the members and partition assignments under which the request runs.
     placement_digest: u64,
-}
-
-/// The work that an owner does itself for a request that it forwards.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum ForwarderRole {
-    /// It has read its own copy, with this digest.
-    HasRead(u64),
-    /// It counts the acknowledgements of the write.
-    CountsAcks,
 }
 
 impl PendingRequest {
@@ -159,56 +145,42 @@ impl Task {
 }
 
 impl Core {
-    /// Runs a request with this node as its coordinator.
-    fn coordinate(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        origin: Origin,
-        request: Request,
-        forwarder: Option<(NodeId, ForwarderRole)>,
-    ) {
-        let Some(view) = self.view.clone() else { return };
-        let partition = request.partition;
-        let replicas = view.replicas_on(request.route());
-        let timeout_ms = self.timeout_ms(&request);
-        let need = requested_quorum(&request, replicas);
-        let term_quorum = self.term_quorum(&request);
-        let need = term_quorum.unwrap_or(need);
-        let owners = replicas.owners_with_lost();
-        if need.max_count() > owners.max(1) {
-            return turn.out.push(origin.fail(Failure::TooManyOwners { owners }));
-        }
-        if replicas.serving.is_empty() || !self.has_partition(partition) {
-            return turn.out.push(origin.fail(Failure::NotAnOwner));
-        }
-        // The request waits while the copy is in a step, or lacks events that its session has seen.
-        if self.must_park(&request) {
-            return self.park(turn, origin, request);
-        }
-
-        let task = Task {
-            origin,
-            partition,
-            required_quorum: need,
-            timeout_ms,
+    /// Returns the task of a request that this node executes.
+    #[inline]
+    fn task_for(&self, view: &View, next: &Unstarted) -> Task {
+        let request = &*next.request;
+        let term_quorum = self.term_quorum(request);
+        Task {
+            origin: next.caller.origin(),
+            partition: request.partition,
+            required_quorum: term_quorum
+                .unwrap_or_else(|| requested_quorum(request, view.replicas_on(request.route()))),
+            timeout_ms: self.timeout_ms(request),
             has_session: request.session.is_some(),
-            compares_states: false,
             is_in_term: term_quorum.is_some(),
             exposure: request.tells,
-            forwarder,
+            forwarder_counts_acks: matches!(next.caller, Caller::CountsAcks(_)),
             placement_digest: view.placement,
-        };
-        // Check before executing, so that a write which cannot reach its quorum has no effect.
-        let is_surely_possible = need.on_disk == 0 && replicas.is_healthy(&view.alive);
-        if !is_surely_possible && let Some(failure) = self.unreachable_quorum(&view, task, &request) {
-            return turn.out.push(origin.fail(failure));
         }
-        if task.is_in_term && !self.is_readable_owner(partition) {
-            let failure = self.no_quorum(partition, need, Vec::new(), false);
-            return self.fail_or_forward(turn, origin, request, failure);
-        }
-        let Some(request) = self.await_term(turn, task, request) else { return };
+    }
 
+    /// Returns the failure of a request that this node cannot coordinate, whichever nodes are reachable.
+    #[inline]
+    fn refusal(&self, view: &View, task: Task) -> Option<Failure> {
+        let replicas = view.replicas_on(task.route());
+        let owners = replicas.owners_with_lost();
+        if task.required_quorum.max_count() > owners.max(1) {
+            Some(Failure::TooManyOwners { owners })
+        } else if replicas.serving.is_empty() || !self.has_partition(task.partition) {
+            Some(Failure::NotAnOwner)
+        } else {
+            None
+        }
+    }
+
+    /// Executes a write, or a request that has no quorum left to wait for.
+    fn execute(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request) {
+        let Task { origin, partition, .. } = task;
         // The answer may show the client any dot minted so far.
         if task.exposure == Exposure::Events
             && let Some(local) = self.partitions.get(partition)
@@ -225,7 +197,6 @@ impl Core {
                     Err(failure) => self.fail_or_forward(turn, origin, request, failure),
                 }
             }
-            Operation::Read(_) => self.read_or_fail(turn, task, request, None),
             Operation::Explain => self.coordinate_explain(turn, task, request.key, AckLevel::Memory),
             Operation::ExplainStored => self.coordinate_explain(turn, task, request.key, AckLevel::Disk),
             _ => self.answer_from_own_copy(turn, origin, request),
@@ -236,6 +207,9 @@ impl Core {
     fn unreachable_quorum(&self, view: &View, task: Task, request: &Request) -> Option<Failure> {
         let need = task.required_quorum;
         let replicas = view.replicas_on(task.route());
+        if need.on_disk == 0 && replicas.is_healthy(&view.alive) {
+            return None;
+        }
         let candidates = self.candidates(task.route());
         let verdict = match request.operation {
             Operation::Write(_) => {
@@ -264,6 +238,11 @@ impl Core {
 
     pub(super) fn can_be_read_now(&self, partition: PartitionId) -> bool {
         self.can_be_read(partition) && !self.is_in_step(partition)
+    }
+
+    /// Returns whether this node is an owner with a readable copy of the partition.
+    fn is_readable_owner(&self, partition: PartitionId) -> bool {
+        self.role_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
     }
 
     fn is_in_step(&self, partition: PartitionId) -> bool {
@@ -328,6 +307,12 @@ fn requested_quorum(request: &Request, replicas: &Replicas) -> QuorumCounts {
             request.quorum.need(replicas.majority_with_lost())
         }
         Operation::Write(_) | Operation::Read(_) => request.quorum.need(replicas.majority()),
+        // A listing is answered by one owner, so it has no write-back, and more owners than there are do not fail it.
+        _ if request.is_listing() => {
+            let need = request.quorum.need(replicas.majority());
+            let most = replicas.owners().max(1);
+            QuorumCounts { nodes: need.nodes.min(most), owners: need.owners.min(most), write_back: false, ..need }
+        }
         _ => QuorumCounts::ANY_NODE,
     }
 }

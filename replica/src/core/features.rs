@@ -19,11 +19,14 @@ impl Core {
         Ok(())
     }
 
+    /// Has no effect. Reads compare clocks, and need no digests.
+    pub fn send_digests(&mut self, _sends_digests: bool) {}
+
     /// Uses exactly the mechanisms that all nodes can take part in, given the capabilities that they have in common.
     #[doc(hidden)]
     pub fn use_capabilities(&mut self, common: Capabilities) {
         self.send_patches(common.has(Capabilities::PATCHES));
-        self.send_digests(common.has(Capabilities::PATCHES));
+        self.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
         self.set_moves_keys(common.has(Capabilities::LIVE_MOVES));
     }
 }

@@ -188,7 +188,8 @@ impl Core {
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
         let JobResult { partition_copy: copy, table, edits, continuation } = result;
         let is_committed = self.is_reservation_valid(copy.id);
-        let waiting = self.release_partition(now, copy.id);
+        let partition = copy.id;
+        let mut waiting = self.release_partition(now, partition);
         let Some(local) = self.partitions.get_mut(copy.id) else {
             return JobOutcome { is_committed, waiting };
         };
@@ -205,6 +206,11 @@ impl Core {
         self.recompute_usage();
         continuation(self, &mut turn, is_committed);
         self.end_turn(&mut turn);
+        // The requests that were in pipelines before the job may become jobs themselves, so they need an event of their own.
+        self.pipelines.wake(partition);
+        if self.pipelines.has_woken() {
+            waiting.insert(0, Event::Due);
+        }
         JobOutcome { is_committed, waiting }
     }
 

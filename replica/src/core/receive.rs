@@ -1,7 +1,7 @@
 //! Validates the messages of other replicas and dispatches them.
 
 use crate::context::Context;
-use crate::core::coordinate::{Caller, ForwarderRole};
+use crate::core::coordinate::Caller;
 use crate::core::{Action, Core, MergeReport, Origin, TurnState};
 use crate::id::NodeId;
 use crate::message::{Delivery, IncarnationLimit, Message, Page};
@@ -47,18 +47,14 @@ impl Core {
         }
         let origin = |ticket| Origin::Node(from, ticket, partition);
         match message {
-            Message::Forward(ticket, request) => {
-                if let Some(request) = self.try_fast(turn, Caller::Answer(origin(ticket)), request) {
-                    self.on_forward(turn, from, ticket, request, None);
-                }
+            Message::Forward(ticket, request) | Message::ForwardRead(ticket, request, _) => {
+                self.on_request(turn, Caller::Answer(origin(ticket)), Box::new(request), None);
             }
-            Message::ForwardRead(ticket, request, digest) => {
-                self.on_forward(turn, from, ticket, request, Some(ForwarderRole::HasRead(digest)));
+            Message::ForwardWithClock(ticket, request, clock) => {
+                self.on_request(turn, Caller::Answer(origin(ticket)), Box::new(request), Some(clock));
             }
             Message::ForwardWrite(ticket, request) => {
-                if let Some(request) = self.try_fast(turn, Caller::CountsAcks(origin(ticket)), request) {
-                    self.on_forward(turn, from, ticket, request, Some(ForwarderRole::CountsAcks));
-                }
+                self.on_request(turn, Caller::CountsAcks(origin(ticket)), Box::new(request), None);
             }
             Message::Term(_, message) => self.on_term_message(turn, from, partition, *message),
             Message::Detour(ticket, request) => self.on_detour(turn, from, ticket, request),
@@ -94,14 +90,14 @@ impl Core {
             Message::Fetch(ticket, partition, key, read, digest) => {
                 self.on_fetch(turn, from, ticket, partition, &key.0, &read, digest);
             }
-            Message::FetchedSame(ticket, _) => self.on_fetched(turn, from, Part::Owner, ticket, None),
+            Message::FetchedSame(ticket, _) => self.on_fetched(turn, from, Part::Owner, partition, ticket, None),
             Message::FetchedState(ticket, _, state, clock) => {
-                self.on_fetched(turn, from, Part::Owner, ticket, Some((*state, clock)));
+                self.on_fetched(turn, from, Part::Owner, partition, ticket, Some((*state, clock)));
             }
             Message::FetchedAside(ticket, _, state) => {
-                self.on_fetched(turn, from, Part::StandIn, ticket, state.map(|it| *it));
+                self.on_fetched(turn, from, Part::StandIn, partition, ticket, state.map(|it| *it));
             }
-            Message::FetchedNothing(ticket, _) => self.on_declined(turn, from, ticket),
+            Message::FetchedNothing(ticket, _) => self.on_fetched_nothing(turn, from, partition, ticket),
             Message::Inspect(ticket, partition, key) => {
                 self.on_inspect(turn, from, ticket, partition, &key.0, AckLevel::Memory);
             }

@@ -59,10 +59,7 @@ impl Core {
     /// Returns whether this is the only node, and no request waits in a queue that later work would overtake.
     #[inline]
     pub(super) fn executes_at_once(&self) -> bool {
-        self.is_only_node
-            && !self.needs_incarnation
-            && self.ordering_queues.is_empty()
-            && self.parked_requests.is_empty()
+        self.is_only_node && !self.needs_incarnation && self.old_routes.is_empty() && self.pipelines.is_empty()
     }
 }
 
@@ -85,15 +82,10 @@ impl Turn<'_> {
     pub fn submit(&mut self, id: RequestId, request: Box<Request>) {
         let Self { core, state } = self;
         core.note_time(state.now);
-        let started = match core.plan_fast(&request) {
-            Some(plan) => core.start_fast(state, Caller::Brief(id), plan, request),
-            None => Err(request),
-        };
-        if let Err(request) = started {
-            let (first_action_index, partition) = (state.out.len(), request.partition);
-            core.on_client(state, id, *request);
-            core.end_event(state, Some(partition), first_action_index);
-        }
+        let first_action_index = state.out.len();
+        let partition = request.partition;
+        core.on_request(state, Caller::Brief(id), request, None);
+        core.end_event(state, Some(partition), first_action_index);
     }
 
     /// Handles the items of a bundle, up to the first that needs more than the usual steps. Returns the message that

@@ -1,7 +1,8 @@
 //! Verification: compares the checksums of replicas with equal clocks, and drives the scrub. The coordinator asks the
-//! other owners while the partition is idle, and descends the [`HashTree`](crate::HashTree) where they differ.
+//! other owners, and descends the [`HashTree`](crate::HashTree) where they differ. Each question follows its deltas, so the
+//! receiver has the same clock even under steady writes. Keys that are written before the answer arrives are left out.
 //!
-//! A difference is repaired only after [`MISMATCHES_TO_REPAIR`] sightings, each under a clock that all owners share,
+//! A difference is repaired only after [`MISMATCHES_TO_REPAIR`] sightings,
 //! because owners delete counter resets at different times. Checksums differ by the XOR of the
 //! differing keys, so writes to other keys in between do not change the difference.
 //!
@@ -9,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::context::Context;
 use crate::core::{Action, Core, TurnState};
 use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree};
@@ -143,7 +145,7 @@ impl Core {
         }
     }
 
-    /// Asks the other owners for their checksums, if this node is the coordinator and all clocks are equal.
+    /// Asks the other owners for their checksums, if this node is the coordinator and no owner lags.
     pub(super) fn verify(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let local = self.partitions.get(partition);
         if local.is_some_and(|local| !local.damage.unreadable_paths.is_empty() && local.agrees_with_any()) {
@@ -158,20 +160,23 @@ impl Core {
             let ticket = self.new_ticket();
             let Some(local) = self.partitions.get_mut(partition) else { return };
             if let Some(root) = local.start_verifying(*node, turn.now.mono_ms, self.settings.verify_every_ms, ticket) {
-                let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, ticket) };
-                turn.out.push(Action::Send(*node, Message::Verify(partition, Box::new(comparison))));
+                self.send_comparison(turn, partition, *node, Compared::Root(root, ticket));
             }
         }
     }
 
     /// Returns whether this node is the coordinator, all members are reachable, only owners hold data, and their clocks
-    /// are equal.
+    /// differ from its own only by recent writes.
     fn may_verify(&self, partition: PartitionId) -> bool {
         let Some(view) = &self.view else { return false };
         let Some(local) = self.partitions.get(partition) else { return false };
         let replicas = view.replicas(partition);
         let has_clock = |node: &NodeId| {
-            *node == self.me.node || local.peers.get(node).is_some_and(|peer| peer.clock == *local.clock())
+            *node == self.me.node
+                || local.peers.get(node).is_some_and(|peer| {
+                    peer.clock == *local.clock()
+                        || (local.clock().covers(&peer.clock) && peer.clock.covers(&local.overdue_dots()))
+                })
         };
         // An unreachable node may know of a removal that no other node has.
         view.members.current().all(|(node, _)| view.alive.contains(node))
@@ -193,7 +198,11 @@ impl Core {
     ) {
         let is_coordinator = self.view.as_ref().is_some_and(|view| view.coordinator(partition) == Some(self.me.node));
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        if *local.clock() != comparison.clock || local.tree().is_none() {
+        let is_comparable = match comparison.what.is_question() {
+            true => *local.clock() == comparison.clock,
+            false => local.clock().covers(&comparison.clock),
+        };
+        if !is_comparable || local.tree().is_none() {
             return; // one side has changed; a later round compares again
         }
         let reply = match comparison.what {
@@ -208,7 +217,7 @@ impl Core {
                 false => Compared::Nodes(tree.nodes(), ticket),
             }),
             Compared::Same(root, ticket) => {
-                local.record_match(from, root, ticket);
+                local.record_match(from, comparison.clock, root, ticket);
                 None
             }
             Compared::Nodes(node_digests, ticket) => {
@@ -227,19 +236,42 @@ impl Core {
                 });
                 digests.map(Compared::Digests)
             }
-            Compared::Digests(leaves) => return self.on_digests(turn, from, partition, leaves),
+            Compared::Digests(leaves) => return self.on_digests(turn, from, partition, &comparison.clock, leaves),
             Compared::Want(keys) => {
                 let limit = self.settings.answer_bytes;
                 let states = self.transact_or_warn(turn, partition, |p, txn| read_whole_keys(p, txn, &keys, limit));
                 states.map(Compared::States)
             }
-            Compared::States(states) => return self.repair_keys(turn, from, partition, states),
+            Compared::States(mut states) => {
+                let Some(changed) = self.keys_changed_since(turn, partition, &comparison.clock) else { return };
+                states.retain(|state| !changed.contains(&state.key.0));
+                if !states.is_empty() {
+                    self.repair_keys(turn, from, partition, states);
+                }
+                None
+            }
         };
         if let Some(what) = reply {
-            let Some(local) = self.partitions.get_mut(partition) else { return };
-            let comparison = Comparison { clock: local.clock().clone(), what };
-            turn.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
+            self.send_comparison(turn, partition, from, what);
         }
+    }
+
+    fn send_comparison(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, to: NodeId, what: Compared) {
+        let Some(clock) = self.clock(partition).cloned() else { return };
+        self.bundles.send_before(partition, turn.out);
+        turn.out.push(Action::Send(to, Message::Verify(partition, Box::new(Comparison { clock, what }))));
+    }
+
+    /// Returns the keys that have changed here since this clock, if the log can tell.
+    fn keys_changed_since(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        clock: &Context,
+    ) -> Option<BTreeSet<Vec<u8>>> {
+        let touched =
+            self.transact_or_warn(turn, partition, |local, txn| local.touched_by(txn, &local.clock().minus(clock)));
+        Some(touched??.into_keys().collect())
     }
 
     /// Handles another owner's key digests for differing leaves: requests the keys that differ, and repairs those that
@@ -249,6 +281,7 @@ impl Core {
         turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
+        clock: &Context,
         mut leaves: Vec<(u16, Vec<(ByteString, u64)>)>,
     ) {
         let Some(local) = self.partitions.get(partition) else { return };
@@ -267,11 +300,12 @@ impl Core {
             let known: BTreeSet<&Vec<u8>> = theirs.iter().map(|(key, _)| &key.0).collect();
             absent.extend(own.into_keys().filter(|key| !known.contains(key)));
         }
+        let Some(changed) = self.keys_changed_since(turn, partition, clock) else { return };
+        wanted.retain(|key| !changed.contains(&key.0));
+        absent.retain(|key| !changed.contains(key));
         wanted.truncate(ITEMS_PER_STEP);
         if !wanted.is_empty() {
-            let Some(local) = self.partitions.get(partition) else { return };
-            let comparison = Comparison { clock: local.clock().clone(), what: Compared::Want(wanted) };
-            turn.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
+            self.send_comparison(turn, partition, from, Compared::Want(wanted));
         } else if !absent.is_empty() {
             let empty_state = |key: Vec<u8>| KeyState {
                 key: ByteString(key),

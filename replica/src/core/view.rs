@@ -104,8 +104,9 @@ impl Core {
         self.partitions_without_hint_room.retain(|partition| view.coordinator(*partition).is_none());
         if let Some(before) = before {
             self.await_old_routes(turn, &before, &view);
+            self.hedges.forget_shown(&before, &view);
         }
         self.reevaluate_pending(turn);
-        self.reroute_waiters(turn);
+        self.begin_pipeline_round(turn);
     }
 }

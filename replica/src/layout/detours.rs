@@ -18,6 +18,12 @@ pub(crate) enum Detour {
 pub(crate) type Detours = BTreeMap<NodeId, Detour>;
 
 impl View {
+    /// Returns whether requests may go to a member that is not among the [live nodes](View::alive), through a third one.
+    #[must_use]
+    pub fn has_detours(&self) -> bool {
+        !self.detours.is_empty()
+    }
+
     /// Returns the detour to an owner that precedes all reachable ones. One without a majority is no better than the next.
     pub(crate) fn detour(&self, route: Route) -> Option<&Detour> {
         if self.detours.is_empty() {

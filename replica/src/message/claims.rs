@@ -107,9 +107,10 @@ impl Message {
         match self {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
+            | Message::ForwardWithClock(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => {
-                // A session clock needs no check: it is only waited for, and never stored.
+                // The clock of a session or a forwarder needs no check: it is only waited for, and never stored.
                 matches!(&request.operation, Operation::Write(write) if write.exceeds(limit))
             }
             Message::Delta(.., changes)

@@ -6,21 +6,20 @@
 //!         | node:16 delta                                               it goes to that node
 //!         | level:1 outcome delta                                       the result of the receiver's forwarded write
 //!         | nodes:1 timeout:4 key bytes, postcard of the write          a forwarded write
-//!         | nodes:1 timeout:4 digest:8 key bytes, postcard of the read  a read that the sender has executed too
-//!         | digest:8 key                                                a check of the coordinator's read
-//!         | digest:8                                                    the coordinator's, if that of a read differs
-//!         | gap:1 ..                                                    replies: in memory, on disk, or digests match
+//!         | [key]                                                       a query for the receiver's clock; with a key, as coordinator
+//!         | time:8 has:1 [checksum:8] context                           the answer to that
+//!         | gap:1 ..                                                    replies: in memory, or on disk
+//!         | nodes:1 timeout:4 digest:8 key bytes, postcard of the read  before 0.5.0: a forwarded read
+//!         | digest:8 key                                                before 0.5.0: a check of the coordinator's read
 //! outcome = changed number, has:1 [number signed], reply bytes, counter runs
 //! ```
 //! A run of replies is for its ticket, and for one more per byte, which is the distance from the previous ticket. So a
 //! run steps over any item that was lost, was refused or waits, and the later ones are still acknowledged.
 
-use serde::Serialize;
-
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
-use crate::message::{Bundle, Delivery, Message, Ticket};
+use crate::message::{Bundle, Delivery, KeyState, Message, NO_DIGEST, Ticket};
 use crate::operation::{ByteString, Observed, Operation, Read, Request, Written};
 use crate::pack::delta::{DeltaPacker, DeltaReader};
 use crate::pack::{ActorTable, Packer, Totals, Unpacker, damaged};
@@ -28,9 +27,6 @@ use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::residual::Residual;
 
 const HEADER_BYTES: usize = 15;
-
-/// A digest that no key has. A node that is asked with it answers with its state and clock.
-pub(crate) const NO_DIGEST: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -44,6 +40,17 @@ pub(crate) enum Kind {
     OnDisk,
     Matches,
     Digest,
+    ClockQuery,
+    CoordinatorQuery,
+    Clock,
+}
+
+/// An owner's answer to a query for its clock.
+pub(crate) struct ClockReport {
+    pub(crate) clock: Context,
+    /// The root of its hash tree, if that is known.
+    pub(crate) checksum: Option<u64>,
+    pub(crate) wall_ms: u64,
 }
 
 /// A reply of one byte.
@@ -172,47 +179,50 @@ impl BundlePacker {
         });
     }
 
-    /// Adds a forwarded write, or with its digest a forwarded read. Of its quorum, only the number of nodes is sent.
+    /// Adds a forwarded write. Of its quorum, only the number of nodes is sent.
     #[inline]
-    pub(crate) fn add_request(
-        &mut self,
-        ticket: Ticket,
-        request: &Request,
-        digest: Option<u64>,
-        actors: &mut ActorTable,
-    ) {
-        fn append(packer: &mut Packer<'_>, value: &impl Serialize) {
-            packer.bytes = postcard::to_extend(value, std::mem::take(&mut packer.bytes)).expect("it can be encoded");
-        }
+    pub(crate) fn add_write(&mut self, ticket: Ticket, request: &Request, actors: &mut ActorTable) {
+        let Operation::Write(write) = &request.operation else { unreachable!("only writes are forwarded in bundles") };
         let timeout_ms = request.timeout_ms.unwrap_or(u32::MAX);
         self.timeout_ms = Some(self.timeout_ms.map_or(timeout_ms, |shortest| shortest.min(timeout_ms)));
-        let kind = digest.map_or(Kind::Write, |_| Kind::Read);
-        self.add(header(kind, request.partition, ticket), actors, |packer| {
+        self.add(header(Kind::Write, request.partition, ticket), actors, |packer| {
             packer.byte(request.quorum.nodes.map_or(0, |nodes| nodes.max(1)));
             packer.array(timeout_ms.to_le_bytes());
-            digest.into_iter().for_each(|digest| packer.array(digest.to_le_bytes()));
             packer.bytes(&request.key);
-            match (&request.operation, digest) {
-                (Operation::Write(write), None) => append(packer, write),
-                (Operation::Read(read), Some(_)) => append(packer, read),
-                _ => unreachable!("a read has a digest, and a write has none"),
-            }
+            packer.bytes = postcard::to_extend(write, std::mem::take(&mut packer.bytes)).expect("it can be encoded");
         });
     }
 
+    /// Asks for the receiver's clock. A coordinator gets the key that is read, which its shell checks and counts as used.
     #[inline]
-    pub(crate) fn add_check(&mut self, partition: PartitionId, ticket: Ticket, key: &[u8], digest: u64) {
+    pub(crate) fn add_clock_query(&mut self, partition: PartitionId, ticket: Ticket, key: Option<&[u8]>) {
         let start = self.items.len();
-        self.items.extend_from_slice(&header(Kind::Check, partition, ticket));
-        self.items.extend_from_slice(&digest.to_le_bytes());
-        self.items.extend_from_slice(key);
+        let kind = if key.is_some() { Kind::CoordinatorQuery } else { Kind::ClockQuery };
+        self.items.extend_from_slice(&header(kind, partition, ticket));
+        self.items.extend_from_slice(key.unwrap_or_default());
         end_item(&mut self.items, start);
         self.len += self.items.len() - start;
     }
 
-    /// Adds the answer to a read whose digest differs. Unlike a reply, it keeps its place among the deltas.
-    pub(crate) fn add_digest(&mut self, partition: PartitionId, ticket: Ticket, digest: u64, actors: &mut ActorTable) {
-        self.add(header(Kind::Digest, partition, ticket), actors, |packer| packer.array(digest.to_le_bytes()));
+    /// Adds a [`ClockReport`]. Unlike a reply, it keeps its place among the deltas.
+    #[inline]
+    pub(crate) fn add_clock(
+        &mut self,
+        partition: PartitionId,
+        ticket: Ticket,
+        clock: &Context,
+        checksum: Option<u64>,
+        wall_ms: u64,
+        actors: &mut ActorTable,
+    ) {
+        self.add(header(Kind::Clock, partition, ticket), actors, |packer| {
+            packer.array(wall_ms.to_le_bytes());
+            packer.byte(checksum.is_some().into());
+            if let Some(checksum) = checksum {
+                packer.array(checksum.to_le_bytes());
+            }
+            packer.context(clock);
+        });
     }
 
     /// Adds a reply. The tickets of different cores are far apart, so a run is for one core.
@@ -260,10 +270,27 @@ pub(crate) struct Item<'b> {
 /// Splits off the first item, unless its header is damaged.
 #[inline]
 fn next_item(items: &[u8]) -> Option<(Item<'_>, &[u8])> {
-    use Kind::{Check, Delta, DeltaFor, DeltaWritten, Digest, InMemory, Matches, OnDisk, Read, Write};
+    use Kind::{
+        Check, Clock, ClockQuery, CoordinatorQuery, Delta, DeltaFor, DeltaWritten, Digest, InMemory, Matches, OnDisk,
+        Read, Write,
+    };
     let (&[kind, p0, p1, l0, l1, l2, l3, ticket @ ..], rest) = items.split_first_chunk::<HEADER_BYTES>()?;
-    let kind = *[Delta, DeltaFor, DeltaWritten, Write, Read, Check, InMemory, OnDisk, Matches, Digest]
-        .get(usize::from(kind))?;
+    let kind = *[
+        Delta,
+        DeltaFor,
+        DeltaWritten,
+        Write,
+        Read,
+        Check,
+        InMemory,
+        OnDisk,
+        Matches,
+        Digest,
+        ClockQuery,
+        CoordinatorQuery,
+        Clock,
+    ]
+    .get(usize::from(kind))?;
     let partition = PartitionId::new(u16::from_le_bytes([p0, p1]))?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes([l0, l1, l2, l3]) as usize)?;
     Some((Item { kind, partition, ticket: Ticket(u64::from_le_bytes(ticket)), body }, rest))
@@ -387,9 +414,18 @@ impl<'b> Item<'b> {
         Some((Unpacker::new(actors, rest).slice().ok()?, u64::from_le_bytes(*digest)))
     }
 
-    /// Returns the body of a [`Kind::Digest`].
-    pub(crate) fn digest(&self) -> Option<u64> {
-        self.body.try_into().ok().map(u64::from_le_bytes)
+    #[inline]
+    pub(crate) fn body(&self) -> &'b [u8] {
+        self.body
+    }
+
+    /// Unpacks a [`Kind::Clock`].
+    #[inline]
+    pub(crate) fn clock(&self, actors: &ActorTable) -> Result<ClockReport, StoreError> {
+        let mut body = Unpacker::new(actors, self.body);
+        let wall_ms = u64::from_le_bytes(body.array()?);
+        let checksum = if body.byte()? == 0 { None } else { Some(u64::from_le_bytes(body.array()?)) };
+        Ok(ClockReport { clock: body.context()?, checksum, wall_ms })
     }
 
     /// Returns the timeout of a forwarded request.
@@ -423,8 +459,13 @@ impl<'b> Item<'b> {
         Ok(match (self.kind, self.replies()) {
             (_, Some((reply, _))) => reply.to_message(ticket, partition),
             (Kind::Digest, _) => Message::FetchedNothing(ticket, partition),
+            (Kind::ClockQuery | Kind::CoordinatorQuery, _) => Message::clock_query(ticket, partition),
+            (Kind::Clock, _) => {
+                let (key, residual) = Default::default();
+                let state = KeyState { key, residual, cells: Vec::new(), whole: false, events: Vec::new() };
+                Message::FetchedState(ticket, partition, Box::new(state), self.clock(actors)?.clock)
+            }
             (Kind::Write, _) => Message::ForwardWrite(ticket, self.request(actors)?),
-            // The digest of a whole key equals that of some of its cells only if those are the same on both nodes.
             (Kind::Read, _) => Message::ForwardRead(ticket, self.request(actors)?, key_and_digest()?.1),
             // The coordinator needs only this node's clock, to tell whether it is the one that is behind.
             (Kind::Check, _) => {

@@ -15,7 +15,7 @@ use crdt::{Tally, reading};
 use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, PartitionId};
-use crate::model::place::{CellKind, dot_digest};
+use crate::model::place::{CellId, CellKind};
 use crate::operation::Found;
 use crate::pack::key;
 use crate::pack::plain::{self, Head, Payload, Single};
@@ -104,12 +104,6 @@ impl PlainKey {
     #[inline]
     pub(super) fn expiry_ms(&self) -> Option<Option<u64>> {
         (self.ttl.is_some() == self.head.has_ttl).then(|| self.ttl.map(|ttl| ttl.ms))
-    }
-
-    /// Returns the digest of all its cells.
-    #[inline]
-    fn digest(&self) -> u64 {
-        self.head.digest ^ dot_digest((CellKind::Value, b""), [self.value.as_ref().map(|(dot, _)| dot), None])
     }
 
     /// Makes the buffer the path of one of its cells.
@@ -257,25 +251,29 @@ impl Partition {
         Ok(is_unexpired)
     }
 
-    /// Returns the digest of a key, if it is plain with nothing expired.
+    /// As [`Partition::plain_value`], for a key that is not open.
     #[inline]
-    pub(crate) fn plain_digest(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<u64>, StoreError> {
-        let mut open = PlainKey::default();
-        Ok(self.load_plain(txn, &mut open, key, now_ms, None)?.then(|| open.digest()))
-    }
-
-    /// As [`Partition::plain_value`], with the digest of the key.
-    #[inline]
-    pub(crate) fn plain_value_and_digest(
+    pub(crate) fn read_plain_value(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         now_ms: u64,
-        kind: CellKind,
-        name: &[u8],
-    ) -> Result<Option<(Value, u64)>, StoreError> {
-        let mut open = PlainKey::default();
-        Ok(self.plain_value(txn, &mut open, key, now_ms, kind, name)?.map(|value| (value, open.digest())))
+        cell: &CellId,
+    ) -> Result<Option<Value>, StoreError> {
+        self.plain_value(txn, &mut PlainKey::default(), key, now_ms, cell.kind, &cell.name)
+    }
+
+    /// Returns the size of the records that hold these cells, without decoding them.
+    pub(crate) fn stored_bytes(&self, txn: &Txn<'_>, key: &[u8], cells: &[CellId]) -> usize {
+        let buffer = record::key_record(self.id, key);
+        let size_at = |path: &[u8]| txn.read(path, |record| record.map_or(0, <[u8]>::len)).unwrap_or(0);
+        // A string is in the record of its key.
+        let mut bytes = if cells.iter().any(|cell| cell.kind == CellKind::Value) { size_at(&buffer) } else { 0 };
+        let mut open = PlainKey { path_len: buffer.len(), buffer, ..PlainKey::default() };
+        for cell in cells.iter().filter(|cell| cell.kind != CellKind::Value) {
+            bytes += size_at(open.cell_path(cell.kind, &cell.name));
+        }
+        bytes
     }
 
     /// Reads the value of a cell. A key of another type has none.

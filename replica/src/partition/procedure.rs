@@ -53,8 +53,8 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         Err(Failure::NotUnderstood)
     }
 
-    /// Returns whether a read-only call depends on nothing but its request's key. The owner that receives it may then execute it, and have
-    /// the coordinator check the key's digest.
+    /// Returns whether a read-only call depends on nothing but the keys of its partition. The owner that receives it may then
+    /// execute it, once it has all of the coordinator's writes.
     fn may_look_on_any_owner(&self, call: &[u8]) -> bool {
         let _ = call;
         false

@@ -44,8 +44,7 @@ pub(crate) struct Checksums {
     last_matches: BTreeMap<NodeId, (Context, u64)>,
     /// The last difference found with each replica.
     mismatches: BTreeMap<NodeId, Mismatch>,
-    /// The send time and correlation id of the last request to each replica to compare checksums.
-    last_compare_requests: BTreeMap<NodeId, (u64, Ticket)>,
+    last_compare_requests: BTreeMap<NodeId, CompareRequest>,
     /// The changes of the current write, to undo if it fails.
     undo_log: Vec<KeyChange>,
     is_recording_undo: bool,
@@ -53,11 +52,18 @@ pub(crate) struct Checksums {
     is_rolled_back: bool,
 }
 
+/// A request to a replica to compare checksums.
+#[derive(Clone, Debug)]
+struct CompareRequest {
+    sent_ms: u64,
+    ticket: Ticket,
+    /// The inner nodes of this replica's tree at that time, until the request is answered.
+    own_nodes: Option<Vec<u64>>,
+}
+
 /// The difference between the checksums of two replicas.
 #[derive(Clone, Debug, Default)]
 struct Mismatch {
-    /// The clock that both replicas had when they differed.
-    clock: Context,
     /// For each child of the Merkle root, the XOR of both hashes and how many times in a row it was seen. Writes in
     /// flight cause a different one each time, or none.
     tree_diffs: [(u64, u32); FANOUT],
@@ -201,6 +207,12 @@ impl Partition {
         self.checksums.tree.as_ref().filter(|_| self.is_whole())
     }
 
+    /// Returns the checksum of all keys, if there is a [tree](Self::tree).
+    #[inline]
+    pub(crate) fn checksum(&self) -> Option<u64> {
+        self.tree().map(HashTree::root)
+    }
+
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
         self.checksums.tree.as_ref().map(|_| self.checksums.record_bytes)
@@ -221,20 +233,26 @@ impl Partition {
         let root = self.tree()?.root();
         let known = self.checksums.last_matches.get(&with);
         let request = self.checksums.last_compare_requests.get(&with);
-        let is_due = request.is_none_or(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= every_ms);
+        let is_due = request.is_none_or(|request| now_ms.saturating_sub(request.sent_ms) >= every_ms);
         if !is_due || known.is_some_and(|(clock, digest)| *clock == self.meta.clock && *digest == root) {
             return None;
         }
-        self.checksums.last_compare_requests.insert(with, (now_ms, ticket));
+        let request = CompareRequest { sent_ms: now_ms, ticket, own_nodes: self.tree().map(HashTree::nodes) };
+        self.checksums.last_compare_requests.insert(with, request);
         Some(root)
     }
 
-    /// Records that a replica has the same checksums. Answers to earlier requests are ignored.
-    pub(crate) fn record_match(&mut self, with: NodeId, root: u64, ticket: Ticket) {
-        let is_last = self.checksums.last_compare_requests.get(&with).is_some_and(|(_, asked)| *asked == ticket);
-        if is_last && self.tree().is_some_and(|tree| tree.root() == root) {
+    /// Ends the last request to a replica, if it has this ticket, and returns the inner nodes of that time.
+    fn take_compare_request(&mut self, with: NodeId, ticket: Ticket) -> Option<Vec<u64>> {
+        let request = self.checksums.last_compare_requests.get_mut(&with)?;
+        if request.ticket == ticket { request.own_nodes.take() } else { None }
+    }
+
+    /// Records that a replica had the same checksums under this clock. Answers to earlier requests are ignored.
+    pub(crate) fn record_match(&mut self, with: NodeId, clock: Context, root: u64, ticket: Ticket) {
+        if self.take_compare_request(with, ticket).is_some() {
             self.checksums.mismatches.remove(&with);
-            self.checksums.last_matches.insert(with, (self.meta.clock.clone(), root));
+            self.checksums.last_matches.insert(with, (clock, root));
         }
     }
 
@@ -261,15 +279,10 @@ impl Partition {
         self.checksums.last_compare_requests.remove(&with);
     }
 
-    /// Records a replica's differing checksums under the current clock. Each request counts once.
+    /// Records a replica's differing checksums. Each request counts once.
     pub(crate) fn record_mismatch(&mut self, with: NodeId, theirs: &[u64], ticket: Ticket) {
-        match self.checksums.last_compare_requests.get_mut(&with) {
-            Some((_, last)) if *last == ticket && ticket != NO_TICKET => *last = NO_TICKET,
-            _ => return,
-        }
-        let Some(own) = self.tree().map(HashTree::nodes) else { return };
+        let Some(own) = self.take_compare_request(with, ticket) else { return };
         let mismatch = self.checksums.mismatches.entry(with).or_default();
-        mismatch.clock.clone_from(&self.meta.clock);
         for ((known, times), (own, theirs)) in mismatch.tree_diffs.iter_mut().zip(own.into_iter().zip(theirs)) {
             let difference = own ^ theirs;
             *times = if difference == *known { *times + 1 } else { 1 };
@@ -277,9 +290,9 @@ impl Partition {
         }
     }
 
-    /// Returns the tree nodes in which a replica has differed `min_times` in a row, last under the current clock.
+    /// Returns the tree nodes in which a replica has differed `min_times` in a row.
     pub(crate) fn differing_tree_nodes(&self, with: NodeId, min_times: u32) -> Vec<usize> {
-        let mismatch = self.checksums.mismatches.get(&with).filter(|suspicion| suspicion.clock == self.meta.clock);
+        let mismatch = self.checksums.mismatches.get(&with);
         let nodes = mismatch.iter().flat_map(|suspicion| suspicion.tree_diffs.iter().enumerate());
         nodes.filter(|(_, (difference, times))| *difference != 0 && *times >= min_times).map(|(node, _)| node).collect()
     }

@@ -10,8 +10,8 @@ use crate::{Message, NodeId};
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Coverage {
-    /// Answers to a forwarded read with the coordinator's digest.
-    pub digests: u64,
+    /// Reads of an owner's own copy behind the coordinator's clock.
+    pub copy_reads: u64,
     /// Changes of a large string that were sent as patches.
     pub patches: u64,
     /// Changes of a large record that were logged as splices.
@@ -25,7 +25,7 @@ impl Coverage {
         if let Message::Bundle(bundle) = message {
             let mut items = bundle.items();
             while let Some(Ok(item)) = items.take_next() {
-                self.digests += u64::from(item.kind == Kind::Digest);
+                self.copy_reads += u64::from(item.kind == Kind::CoordinatorQuery);
             }
         }
         for change in unbundled(from, message).iter().flat_map(Message::changes) {

@@ -45,6 +45,8 @@ impl World<'_> {
         let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.store);
         let mut core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
         core.set_feeds(&self.clients.feeds());
+        // Runs of four requests share a connection.
+        core.set_connection_mask(0b1_1100);
         core.use_server_features(&node.disk.store).expect("the simulated disk reads");
         // Most tables hold a few keys, so that they evict all the time.
         core.set_table_limit([1, 2_000, 6_000, usize::MAX][(n + node.boot_id as usize / 2) % 4]);

@@ -93,6 +93,7 @@ fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(32..35)) => supported.has(Capabilities::CAUSAL_ORDER),
         (Packet::Core(_), Some(35)) => supported.has(Capabilities::BUNDLES),
         (Packet::Core(_), Some(36 | 37)) | (Packet::Gossip(_), Some(5)) => supported.has(Capabilities::TERMS),
+        (Packet::Core(_), Some(38)) => supported.has(Capabilities::READ_BARRIERS),
         (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
         _ => false,
     }

@@ -11,6 +11,7 @@ mod large_keys;
 mod map_reduce;
 mod missing_writes_metric;
 mod partition_transfer;
+mod pipelines;
 mod procedures;
 mod range_reads;
 mod rank_index;

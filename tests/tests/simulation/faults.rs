@@ -75,10 +75,10 @@ fn patches_of_a_large_string_give_the_same_value_on_every_owner() {
 }
 
 #[test]
-fn simulated_nodes_use_digests_patches_splices_and_retractions() {
+fn simulated_nodes_use_copy_reads_patches_splices_and_retractions() {
     let uses_all = |seed| {
         let (_, used) = run_patching(seed, &Plan::default());
-        used.digests > 0 && used.patches > 0 && used.splices > 0 && used.retractions > 0
+        used.copy_reads > 0 && used.patches > 0 && used.splices > 0 && used.retractions > 0
     };
     assert!((0..40).any(uses_all));
 }

@@ -5,7 +5,7 @@
 use crate::context::Context;
 use crate::core::bundles::MemberIndex;
 use crate::core::coordinate::Caller;
-use crate::core::{Action, Core, Durability, Origin, TurnState};
+use crate::core::{Action, Core, Origin, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::claims::Limit as _;
 use crate::message::{Change, IncarnationLimit, Message};
@@ -14,7 +14,6 @@ use crate::pack::ActorTable;
 use crate::pack::bundle::{Delta, Item, Items, Kind, Recipient, Reply};
 use crate::partition::Partition;
 use crate::quorum::AckLevel;
-use crate::store::Txn;
 
 /// Tells whether a forwarded request on this stored key may be executed at once. The flag is set for a write.
 pub(in crate::core) type Admits<'a> = dyn FnMut(PartitionId, &[u8], bool) -> bool + 'a;
@@ -72,16 +71,17 @@ impl Core {
             }
             return true;
         }
-        if item.kind == Kind::Digest {
-            self.on_coordinator_digest(turn, from, item.ticket, item.digest());
-            return true;
+        if item.kind == Kind::Clock {
+            let Ok(report) = item.clock(actors) else { return false };
+            return self.on_bundled_clock(turn, from, item.partition, item.ticket, &report);
         }
         // The other items are answered in a bundle, and only a member has one.
         let Some(sender) = sender else { return false };
         match item.kind {
             Kind::Write => self.take_write(turn, from, item, actors, waited_ms, admits),
-            Kind::Read if item.timeout_ms() <= waited_ms => false,
-            Kind::Read | Kind::Check => self.take_check(turn, sender, item, actors, admits),
+            Kind::ClockQuery | Kind::CoordinatorQuery => self.take_clock_query(turn, sender, item, admits),
+            // Nodes before 0.5.0 send these.
+            Kind::Read | Kind::Check | Kind::Digest => false,
             _ => match item.delta(actors) {
                 Ok(delta) => self.take_delta(turn, sender, item, delta),
                 Err(_) => false,
@@ -107,58 +107,42 @@ impl Core {
         request.timeout_ms = Some(left_ms as u32);
         let caller = Caller::CountsAcks(Origin::Node(from, item.ticket, item.partition));
         let Some(plan) = self.plan_fast(&request) else { return false };
+        if self.pipelines.has_earlier(caller.origin(), item.partition) {
+            return false;
+        }
         if is_call || left_ms == 0 || !admits(item.partition, &request.key, true) {
             return false;
         }
         self.start_fast(turn, caller, plan, request).is_ok()
     }
 
-    /// Replies to a read whose digest matches, or whose sender may only lack the deltas that are on their way.
+    /// Sends this node's clock for another owner's read. It follows the deltas that are on their way to that owner.
     #[inline]
-    fn take_check(
+    fn take_clock_query(
         &mut self,
         turn: &mut TurnState<'_>,
         sender: MemberIndex,
         item: &Item<'_>,
-        actors: &ActorTable,
         admits: &mut Admits<'_>,
     ) -> bool {
-        let partition = item.partition;
-        let is_coordinator = item.kind == Kind::Read;
+        let Item { partition, ticket, .. } = *item;
         let is_from_owner = self.bundles.owners(partition).is_some_and(|owners| owners.position(sender).is_some());
-        if !is_from_owner {
+        if !is_from_owner || !self.can_be_read_now(partition) {
             return false;
         }
-        let can_answer = if is_coordinator { self.is_current(partition) } else { self.can_be_read_now(partition) };
-        if !can_answer {
-            return false;
+        if item.kind == Kind::CoordinatorQuery {
+            // The clock stands for the read itself, so every earlier request of its sender must have been executed here.
+            let origin = Origin::Node(self.bundles.node(sender), ticket, partition);
+            let is_in_order = self.is_current(partition) && !self.pipelines.has_earlier(origin, partition);
+            if !is_in_order || !admits(partition, item.body(), false) {
+                return false;
+            }
         }
         let Some(local) = self.partitions.get(partition) else { return false };
-        let Some((key, digest)) = item.key_and_digest(actors) else { return false };
-
-        // The coordinator's clock decides what has expired.
-        let now_ms = if is_coordinator { turn.now.wall_ms } else { 0 };
-        let Ok(Some(own_digest)) = local.plain_digest(&Txn::new(turn.store, &self.table), key, now_ms) else {
-            return false;
-        };
-        // A digest cannot wait for a flush, because later deltas would pass it.
-        let may_send_digest = is_coordinator && self.sends_digests && self.settings.durability != Durability::Flushed;
-        if own_digest != digest && !may_send_digest {
-            return false;
-        }
-        if is_coordinator && !admits(partition, key, false) {
-            return false;
-        }
-
-        if own_digest == digest {
-            self.reply_when_durable(turn, sender, partition, item.ticket, Reply::Matches);
-        } else {
-            // The digest follows the deltas that are on their way, so the sender can read again and compare.
-            self.bundles.add(sender, partition, |bundle, delta| {
-                bundle.add_digest(partition, item.ticket, own_digest, &mut delta.actors);
-            });
-            self.bundles.send_if_full(turn.out);
-        }
+        self.bundles.add(sender, partition, |bundle, delta| {
+            bundle.add_clock(partition, ticket, local.clock(), local.checksum(), turn.now.wall_ms, &mut delta.actors);
+        });
+        self.bundles.send_if_full(turn.out);
         true
     }
 

@@ -1,4 +1,4 @@
-//! Sends the replies of the fast path: that this node holds a write, or that a read's digest matches.
+//! Sends the replies of the fast path: that this node holds a write.
 //!
 //! Replies are runs of tickets. A single cumulative position would be shorter, but one lost or held delta would then
 //! delay the acknowledgement of all later ones, in every partition.

@@ -1,4 +1,4 @@
-//! The fast path of a cluster: a request with a sloppy quorum, on an owner whose partition may use
+//! The fast path of a cluster: a write with a sloppy quorum, on an owner whose partition may use
 //! [bundles](crate::core::bundles).
 //!
 //! It is the ordinary protocol with less state. A request waits in a queue, and a bit stands for each owner that has
@@ -14,7 +14,6 @@
 mod acks;
 mod promote;
 mod queue;
-mod read;
 mod write;
 
 use crate::context::MAX_RUN_EVENTS;
@@ -30,7 +29,6 @@ use crate::partition::Applied;
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 
 pub(in crate::core) use queue::Queue;
-pub(super) use read::LocalResult;
 
 /// The largest quorum of a read or a forwarded write on the fast path. A larger one is counted by the coordinator.
 const SMALL_QUORUM: u8 = 2;
@@ -52,6 +50,13 @@ pub struct Brief {
     reservation: Option<Reservation>,
 }
 
+impl Brief {
+    #[inline]
+    pub(super) fn of_value(kind: Option<CellKind>, bytes: Option<Vec<u8>>, reservation: Option<Reservation>) -> Self {
+        Self { kind, bytes, reservation, ..Self::default() }
+    }
+}
+
 /// The sender of a request, with the form of answer that it takes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core) enum Caller {
@@ -64,7 +69,7 @@ pub(in crate::core) enum Caller {
 }
 
 impl Caller {
-    fn origin(self) -> Origin {
+    pub(in crate::core) fn origin(self) -> Origin {
         match self {
             Caller::Brief(id) => Origin::Client(id),
             Caller::Answer(origin) | Caller::CountsAcks(origin) => origin,
@@ -80,16 +85,15 @@ pub(in crate::core) struct Plan {
 }
 
 impl Core {
-    /// Returns whether this owner's copy can take a request now, without overtaking one that waits.
+    /// Returns whether this owner's copy can take a request now, and no old route holds requests back.
     #[inline]
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
         !self.needs_incarnation
             && !self.is_leaving
-            && !self.terms.holds_requests(partition.into())
             && !self.jobs.is_busy(partition)
             && self.can_be_read_now(partition)
             && self.partitions.get(partition).is_some_and(|local| !local.catch_up.may_be_stale)
-            && (self.ordering_queues.is_empty() || !self.ordering_queues.contains_key(&partition.into()))
+            && (self.old_routes.is_empty() || !self.old_routes.contains_key(&partition.into()))
     }
 
     /// Returns the plan of a request, if it may take the fast path.
@@ -157,9 +161,6 @@ impl Core {
                     Err(request)
                 }
             }
-            Operation::Read(_) if plan.needed <= SMALL_QUORUM => {
-                self.read_fast(turn, caller, coordinates, plan, request)
-            }
             _ => Err(request),
         }
     }
@@ -170,18 +171,26 @@ impl Core {
         self.partitions.get(partition).is_some_and(|local| local.minted() < MAX_RUN_EVENTS / 2)
     }
 
-    /// Starts a request on the fast path if it may take that, and returns it otherwise.
-    pub(in crate::core) fn try_fast(
+    /// Starts a write on the fast path if it may take that, and returns it otherwise. Nothing may be ahead of it in its pipeline.
+    #[inline]
+    pub(super) fn try_fast(
         &mut self,
         turn: &mut TurnState<'_>,
         caller: Caller,
-        request: Request,
-    ) -> Option<Request> {
-        let Some(plan) = self.plan_fast(&request) else { return Some(request) };
-        match self.start_fast(turn, caller, plan, Box::new(request)) {
-            Ok(()) => None,
-            Err(request) => Some(*request),
+        request: Box<Request>,
+    ) -> Option<Box<Request>> {
+        if !matches!(request.operation, Operation::Write(_)) {
+            return Some(request);
         }
+        let Some(plan) = self.plan_fast(&request) else { return Some(request) };
+        self.start_fast(turn, caller, plan, request).err()
+    }
+
+    /// Returns whether this node and the coordinator make a request's quorum, and exchange bundles.
+    #[inline]
+    pub(super) fn is_quorum_with(&self, coordinator: NodeId, request: &Request) -> bool {
+        let Some(Plan { owners, needed }) = self.plan_fast(request) else { return false };
+        needed <= SMALL_QUORUM && self.bundles.node(owners.member(owners.coordinator())) == coordinator
     }
 
     /// Takes the results of [submitted](crate::Turn::submit) requests that have ended.
@@ -199,19 +208,15 @@ impl Core {
         ticket: Ticket,
         reply: Reply,
     ) {
+        // Only nodes before 0.5.0 have their digests checked.
+        let Reply::Held(level) = reply else { return };
         if let Some(member) = member
             && self.queue.get(ticket).is_some()
         {
-            match reply {
-                Reply::Held(level) => self.count_queued_ack(turn, member, ticket, level),
-                Reply::Matches => self.on_queued_match(turn, member, ticket),
-            }
+            self.count_queued_ack(turn, member, ticket, level);
         } else if !self.pending_requests.is_empty() {
             // The request may have been promoted, which keeps its ticket.
-            match reply {
-                Reply::Held(level) => self.on_write_ack(turn, from, ticket, level, None),
-                Reply::Matches => self.on_fetched(turn, from, Part::Owner, ticket, None),
-            }
+            self.on_write_ack(turn, from, ticket, level, None);
         }
     }
 

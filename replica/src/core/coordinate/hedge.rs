@@ -4,16 +4,25 @@
 //! Scale", Dean and Barroso 2013). At most 5% of reads may hedge, so that a cluster that is slow as a whole gets no
 //! extra load. After a further [`FORCE_AFTER_MS`] a read always hedges. A node that delayed a read is asked last
 //! until its next message.
+//!
+//! A read that waits for a slow coordinator *bypasses* it, unless its connection has a write in flight there. It then shows no
+//! less than the coordinator has shown to this node before.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::core::coordinate::{Awaited, Task};
-use crate::core::{Action, Core, TurnState};
-use crate::id::NodeId;
-use crate::message::{Message, Ticket};
-use crate::operation::{ByteString, Operation, Read};
-use crate::quorum::{AckLevel, Holder, Part, QuorumState, Receipt};
+use crate::context::Context;
+use crate::core::coordinate::pipeline::Unstarted;
+use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
+use crate::core::coordinate::{Awaited, Caller, PendingRequest};
+use crate::core::{Core, Origin, TurnState};
+use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
+use crate::message::Ticket;
+use crate::operation::{Operation, Request};
+use crate::quorum::Route;
 
+/// The most pending requests that are searched for a forwarded write.
+const MAX_PENDING_SEARCHED: usize = 512;
 /// The shortest delay before a read hedges.
 const MIN_DELAY_US: u64 = 2_000;
 /// The longest delay before a read hedges.
@@ -25,13 +34,19 @@ const READS_PER_HEDGE: u32 = 20;
 /// The most hedges that the budget can accumulate.
 const MAX_BURST: u32 = 50;
 
+#[derive(Clone, Copy, Debug)]
+struct TimedRead {
+    partition: PartitionId,
+    ticket: Ticket,
+}
+
 /// Timers for reads that have not asked every candidate.
 #[derive(Debug)]
 pub(in crate::core) struct Hedges {
     /// The time at which each read, by correlation id, asks further nodes if it is still waiting.
-    timers: VecDeque<(u64, Ticket)>,
+    timers: VecDeque<(u64, TimedRead)>,
     /// Timers that fired while `hedge_budget` was spent, with the later time at which they hedge regardless.
-    postponed_timers: VecDeque<(u64, Ticket)>,
+    postponed_timers: VecDeque<(u64, TimedRead)>,
     /// Nodes that delayed a read and have been silent since.
     slow_nodes: BTreeSet<NodeId>,
     /// An estimate of the p95 read latency.
@@ -39,6 +54,8 @@ pub(in crate::core) struct Hedges {
     /// The number of hedges allowed, times [`READS_PER_HEDGE`].
     hedge_budget: u32,
     stats: HedgeCount,
+    /// The events that the answers to forwarded reads have shown, unless this node had them.
+    shown: BTreeMap<PartitionId, Context>,
 }
 
 /// Counts of hedged reads.
@@ -61,15 +78,16 @@ impl Default for Hedges {
             p95_latency_us: 10 * MIN_DELAY_US,
             hedge_budget: MAX_BURST * READS_PER_HEDGE,
             stats: HedgeCount::default(),
+            shown: BTreeMap::new(),
         }
     }
 }
 
 impl Hedges {
-    pub(super) fn start(&mut self, ticket: Ticket, now_ms: u64) {
+    pub(super) fn start(&mut self, partition: PartitionId, ticket: Ticket, now_ms: u64) {
         self.stats.reads += 1;
         self.hedge_budget = (self.hedge_budget + 1).min(MAX_BURST * READS_PER_HEDGE);
-        self.timers.push_back((now_ms + self.p95_latency_us.div_ceil(1_000), ticket));
+        self.timers.push_back((now_ms + self.p95_latency_us.div_ceil(1_000), TimedRead { partition, ticket }));
     }
 
     /// Updates the estimate with a read's latency. One slow read outweighs 19 fast ones, so it converges on the p95.
@@ -86,8 +104,14 @@ impl Hedges {
         !self.slow_nodes.is_empty() && self.slow_nodes.contains(&node)
     }
 
-    pub(super) fn mark_slow(&mut self, node: NodeId) {
-        self.slow_nodes.insert(node);
+    /// Returns whether a copy with this clock has all that forwarded reads have shown.
+    fn has_all_shown(&self, partition: PartitionId, clock: &Context) -> bool {
+        self.shown.get(&partition).is_none_or(|shown| clock.has_all_of(shown))
+    }
+
+    /// Forgets what the partitions with a new coordinator have shown. Some of it may be lost with the old one.
+    pub(in crate::core) fn forget_shown(&mut self, before: &View, view: &View) {
+        self.shown.retain(|partition, _| before.coordinator(*partition) == view.coordinator(*partition));
     }
 
     pub(in crate::core) fn clear_slow(&mut self, node: NodeId) {
@@ -102,29 +126,29 @@ impl Hedges {
 
     /// Returns when the next hedge is due.
     pub(in crate::core) fn next_ms(&self) -> Option<u64> {
-        let first = |queue: &VecDeque<(u64, Ticket)>| queue.front().map(|(due_ms, _)| *due_ms);
+        let first = |queue: &VecDeque<(u64, TimedRead)>| queue.front().map(|(due_ms, _)| *due_ms);
         first(&self.timers).into_iter().chain(first(&self.postponed_timers)).min()
     }
 
     /// Takes a read that is due to hedge.
-    fn take_due(&mut self, now_ms: u64, is_waiting: impl Fn(Ticket) -> bool) -> Option<Ticket> {
-        let next = |queue: &mut VecDeque<(u64, Ticket)>| {
+    fn take_due(&mut self, now_ms: u64, mut is_waiting: impl FnMut(TimedRead) -> bool) -> Option<TimedRead> {
+        let next = |queue: &mut VecDeque<(u64, TimedRead)>| {
             let is_due = queue.front().is_some_and(|(due_ms, _)| *due_ms <= now_ms);
-            if is_due { queue.pop_front().map(|(_, ticket)| ticket) } else { None }
+            if is_due { queue.pop_front().map(|(_, read)| read) } else { None }
         };
-        while let Some(ticket) = next(&mut self.postponed_timers) {
-            if is_waiting(ticket) {
-                return Some(ticket);
+        while let Some(read) = next(&mut self.postponed_timers) {
+            if is_waiting(read) {
+                return Some(read);
             }
         }
-        while let Some(ticket) = next(&mut self.timers) {
+        while let Some(read) = next(&mut self.timers) {
             match self.hedge_budget.checked_sub(READS_PER_HEDGE) {
-                _ if !is_waiting(ticket) => {}
+                _ if !is_waiting(read) => {}
                 Some(left) => {
                     self.hedge_budget = left;
-                    return Some(ticket);
+                    return Some(read);
                 }
-                None => self.postponed_timers.push_back((now_ms + FORCE_AFTER_MS, ticket)),
+                None => self.postponed_timers.push_back((now_ms + FORCE_AFTER_MS, read)),
             }
         }
         None
@@ -132,95 +156,168 @@ impl Hedges {
 }
 
 impl Core {
-    /// Asks as many owners as the quorum needs, slow ones last, and all stand-ins.
-    pub(super) fn query_quorum(&mut self, turn: &mut TurnState<'_>, task: Task, ticket: Ticket) {
-        let Some(view) = self.view.clone() else { return };
-        let partition = task.partition;
-        let me = self.me.node;
-        let replicas = view.replicas_on(task.route());
-        let candidates = self.candidates(task.route());
-        let mut queried = Receipt::default();
-        let part = self.role_of(me, partition);
-        if part == Part::Owner && self.can_be_read(task.partition) {
-            queried.record(Holder { node: me, part, medium: AckLevel::Memory });
+    /// Returns whether this node can read in place of a slow coordinator. An owner uses its own copy, unless it is still
+    /// catching up after an absence, or a delta waits there, which may be that of its client's last write. Any other
+    /// node asks another owner.
+    pub(super) fn can_replace(&self, coordinator: NodeId, route: Route) -> bool {
+        match self.partitions.get(route.partition).filter(|local| local.cluster.is_replica) {
+            Some(local) => {
+                self.is_readable_owner(route.partition) && !local.catch_up.may_be_stale && !local.has_waiting()
+            }
+            None => self.other_owner(coordinator, route).is_some(),
         }
-        let mut targets = Vec::new();
-        let mut can_hedge = false;
-        let is_slow = |node: &&NodeId| self.hedges.is_slow(**node);
-        let others = || candidates.iter().filter(|node| **node != me);
-        for node in others().filter(|node| !is_slow(node)).chain(others().filter(is_slow)) {
-            let part = self.role_of(*node, partition);
-            if part == Part::Owner
-                && replicas.verdict(task.required_quorum, &queried, &candidates) == QuorumState::Reached
-            {
-                can_hedge = true;
-            } else {
-                queried.record(Holder { node: *node, part, medium: AckLevel::Memory });
-                targets.push(*node);
+    }
+
+    /// Returns the first reachable owner other than the coordinator, slow ones last.
+    fn other_owner(&self, coordinator: NodeId, route: Route) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        let others = view.replicas_on(route).serving.iter().filter(|it| **it != coordinator && view.alive.contains(it));
+        others.min_by_key(|node| self.hedges.is_slow(**node)).copied()
+    }
+
+    /// Returns the node that executes a client's read in place of a slow coordinator, if any does.
+    #[inline]
+    pub(super) fn bypass(&self, coordinator: NodeId, read: &mut Unstarted) -> Option<NextHop> {
+        let is_slow = read.barrier.is_hedged || self.hedges.is_slow(coordinator);
+        if !is_slow || !self.may_bypass(coordinator, read.caller.origin(), &read.request) {
+            return None;
+        }
+        // The coordinator's next message clears its mark, but says nothing about this read.
+        read.barrier.is_hedged = true;
+        if self.is_replica(read.request.partition) {
+            return Some(NextHop::Here);
+        }
+        Some(NextHop::Node(self.other_owner(coordinator, read.request.route())?, Hop::Direct))
+    }
+
+    fn may_bypass(&self, coordinator: NodeId, origin: Origin, request: &Request) -> bool {
+        let partition = request.partition;
+        if !matches!(request.operation, Operation::Read(_)) || !self.can_replace(coordinator, request.route()) {
+            return false;
+        }
+        if self.is_replica(partition) {
+            let has_all_shown = self.clock(partition).is_some_and(|clock| self.hedges.has_all_shown(partition, clock));
+            if !has_all_shown || self.lacks_session(request) {
+                return false;
             }
         }
-        if can_hedge {
-            self.hedges.start(ticket, turn.now.mono_ms);
-        }
-        self.fetch(turn, ticket, &targets);
-        if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
-        {
-            reading.queried_nodes = targets;
-            reading.can_hedge = can_hedge;
-        }
+        !self.has_forwarded_write(origin, partition)
     }
 
-    /// Asks every candidate that has not been asked, including new ones.
-    pub(super) fn query_remaining(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        let Some(pending) = self.pending_requests.get(&ticket) else { return };
-        let mut rest = self.candidates(pending.route());
-        if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
-        {
-            rest.retain(|node| *node != self.me.node && !reading.queried_nodes.contains(node));
-            reading.queried_nodes.extend(&rest);
-            reading.can_hedge = false;
-            self.fetch(turn, ticket, &rest);
+    /// Returns whether a forwarded write of this sender's connection has produced neither an answer nor a delta yet.
+    fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
+        let number = usize::from(partition.number());
+        if self.last_write_forwarded[number] == Ticket::NOBODY {
+            return false;
         }
+        let is_of_connection = |other: Origin| self.pipelines.source_of(other) == self.pipelines.source_of(origin);
+        let is_forwarded_write = |pending: &PendingRequest| {
+            pending.partition == partition
+                && matches!(pending.awaited, Awaited::Forwarded { read: None, .. })
+                && is_of_connection(pending.origin)
+        };
+        // With too many to search, assume that there is one.
+        if self.pending_requests.len() > MAX_PENDING_SEARCHED || self.pending_requests.values().any(is_forwarded_write)
+        {
+            return true;
+        }
+        self.last_write_forwarded[number] > self.last_write_executed[number]
+            && self.queue.forwarded_writes(partition).any(is_of_connection)
     }
 
-    fn fetch(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, from: &[NodeId]) {
-        let Some(pending) = self.pending_requests.get(&ticket) else { return };
-        let Awaited::Read(reading) = &pending.awaited else { return };
-        self.bundles.send_before(pending.partition, turn.out);
-        for node in from {
-            let key = ByteString(reading.key.clone());
-            // A state without cells still has its clock.
-            let read = if reading.compares_clocks { Read::Cells(Vec::new()) } else { reading.read.for_peers() };
-            let fetch = Message::Fetch(ticket, pending.partition, key, read, reading.own_digest);
-            turn.out.push(Action::Send(*node, fetch));
+    /// Notes the clock of the answer to a forwarded read. Returns `false` if it has bypassed the coordinator, and shows less than
+    /// an earlier one.
+    pub(super) fn accept_shown(&mut self, route: Route, by: NodeId, clock: &Context) -> bool {
+        let partition = route.partition;
+        if !self.is_replica(partition)
+            && let Some(coordinator) = self.view.as_ref().and_then(|view| view.next_hop(route))
+            && by != coordinator
+            && !self.hedges.has_all_shown(partition, clock)
+        {
+            // The read is sent to the coordinator next.
+            self.hedges.clear_slow(coordinator);
+            return false;
         }
+        if self.clock(partition).is_none_or(|own| !own.has_all_of(clock)) {
+            self.hedges.shown.entry(partition).or_default().union(clock);
+        }
+        true
     }
 
     /// Hedges the reads that are due.
     pub(in crate::core) fn send_hedges(&mut self, turn: &mut TurnState<'_>) {
-        let (pending, queue) = (&self.pending_requests, &self.queue);
-        let can_hedge = |ticket: Ticket| match pending.get(&ticket).map(|pending| &pending.awaited) {
-            Some(Awaited::Read(reading)) => reading.can_hedge,
-            Some(Awaited::Forwarded { read: Some(request), .. }) => matches!(request.operation, Operation::Read(_)),
-            _ => queue.can_hedge(ticket),
-        };
-        let mut due = Vec::new();
-        while let Some(ticket) = self.hedges.take_due(turn.now.mono_ms, can_hedge) {
-            due.push(ticket);
-        }
-        for ticket in due {
-            self.hedges.stats.hedged += u64::from(self.hedge_queued(turn, ticket));
-            if let Some(pending) = self.pending_requests.get(&ticket)
-                && let Awaited::Read(reading) = &pending.awaited
-            {
-                let has_answered =
-                    |node: &NodeId| pending.receipt.contains(*node) || pending.declined_by.contains(node);
-                self.hedges.stats.hedged += 1;
-                self.hedges.slow_nodes.extend(reading.queried_nodes.iter().copied().filter(|node| !has_answered(node)));
+        loop {
+            let is_waiting = |read: TimedRead| match self.pipelines.barrier_mut(read.partition, read.ticket) {
+                Some(barrier) => barrier.awaited().next().is_some(),
+                None => self.pending_requests.contains_key(&read.ticket),
+            };
+            let Some(TimedRead { partition, ticket }) = self.hedges.take_due(turn.now.mono_ms, is_waiting) else {
+                return;
+            };
+            self.hedges.stats.hedged += 1;
+            if let Some(barrier) = self.pipelines.barrier_mut(partition, ticket) {
+                barrier.is_hedged = true;
+                self.hedges.slow_nodes.extend(barrier.awaited());
+                self.pipelines.wake(partition);
+            } else {
+                self.take_back_reads(turn, partition, ticket);
+                self.query_remaining(turn, ticket);
             }
-            self.take_over_read(turn, ticket);
-            self.query_remaining(turn, ticket);
         }
+    }
+
+    /// Returns a slow forwarded read to its pipeline with the others in flight, if they may all bypass the coordinator.
+    fn take_back_reads(&mut self, turn: &TurnState<'_>, partition: PartitionId, ticket: Ticket) {
+        let Some(PendingRequest { awaited: Awaited::Forwarded { to, .. }, .. }) = self.pending_requests.get(&ticket)
+        else {
+            return;
+        };
+        self.hedges.slow_nodes.insert(*to);
+        let Some(pipeline) = self.pipelines.with_read(partition, ticket) else { return };
+        // If a later read has been answered, a second attempt of an earlier one could show more than that.
+        let may_bypass = |read: &Ticket| match self.pending_requests.get(read) {
+            Some(PendingRequest { origin, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) => {
+                self.may_bypass(*to, *origin, request)
+            }
+            _ => false,
+        };
+        if pipeline.has_later_writes() || !pipeline.reads_in_flight.iter().all(may_bypass) {
+            return;
+        }
+        for read in pipeline.reads_in_flight.clone() {
+            if let Some(mut again) = self.take_back(turn, read) {
+                again.barrier.is_hedged = true;
+                self.requeue(again, read);
+            }
+        }
+    }
+
+    /// Returns the reads behind one that starts again to their pipeline, so that they do not pass it.
+    pub(super) fn take_back_later_reads(&mut self, turn: &TurnState<'_>, partition: PartitionId, first: Ticket) {
+        let Some(pipeline) = self.pipelines.with_read(partition, first) else { return };
+        if pipeline.has_later_writes() {
+            return;
+        }
+        for read in pipeline.reads_in_flight.clone() {
+            if read > first
+                && let Some(again) = self.take_back(turn, read)
+            {
+                self.requeue(again, read);
+            }
+        }
+    }
+
+    /// Gives up a forwarded read, whose answer is then ignored.
+    fn take_back(&mut self, turn: &TurnState<'_>, read: Ticket) -> Option<Unstarted> {
+        let PendingRequest { origin, deadline_ms, awaited: Awaited::Forwarded { read: Some(request), .. }, .. } =
+            self.pending_requests.get(&read)?
+        else {
+            return None;
+        };
+        let caller = Caller::Answer(*origin);
+        let request = Box::new(with_time_left(turn, Request::clone(request), *deadline_ms));
+        self.pending_requests.remove(&read);
+        Some(self.unstarted(turn, caller, request))
     }
 }
 
@@ -231,12 +328,12 @@ mod tests {
     #[test]
     fn hedges_beyond_the_budget_are_postponed_but_all_fire_eventually() {
         let mut hedges = Hedges { hedge_budget: 0, ..Hedges::default() };
-        (0..10_000).for_each(|n| hedges.start(Ticket(n), 0));
+        (0..10_000).for_each(|n| hedges.start(PartitionId::of_slot(0), Ticket(n), 0));
         let due_ms = hedges.next_ms().expect("they wait");
         let take_all = |hedges: &mut Hedges, at_ms| std::iter::from_fn(|| hedges.take_due(at_ms, |_| true)).count();
         assert_eq!(take_all(&mut hedges, due_ms - 1), 0);
         assert_eq!(take_all(&mut hedges, due_ms), MAX_BURST as usize);
-        (0..10_000).for_each(|n| hedges.start(Ticket(n), due_ms));
+        (0..10_000).for_each(|n| hedges.start(PartitionId::of_slot(0), Ticket(n), due_ms));
         assert_eq!(take_all(&mut hedges, due_ms + FORCE_AFTER_MS - 1), MAX_BURST as usize);
         assert_eq!(
             take_all(&mut hedges, due_ms + 2 * FORCE_AFTER_MS),

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::core::coordinate::{QueuedRequest, Task};
+use crate::core::coordinate::read::ReadQuorum;
+use crate::core::coordinate::{Caller, Task};
 use crate::core::{Core, Origin, TurnState};
-use crate::operation::{Exposure, Failure, Found, Operation, Request};
+use crate::message::Ticket;
+use crate::operation::{Exposure, Failure, Operation, Request};
 use crate::partition::{WriteEnv, WriteOp};
 
 impl Core {
@@ -42,36 +44,26 @@ impl Core {
         );
     }
 
-    /// Coordinates a read, with its local result if a job has computed that. Starts a job if the read is long.
-    pub(super) fn read_or_fail(
+    /// Starts a read that has spent its budget again as a job.
+    pub(super) fn read_as_job(
         &mut self,
-        turn: &mut TurnState<'_>,
+        turn: &TurnState<'_>,
         task: Task,
         request: Request,
-        found: Option<Found>,
+        quorum: Option<ReadQuorum>,
     ) {
-        let Operation::Read(read) = request.operation else { return };
-        turn.is_over_budget = false;
-        let Err((failure, key, read)) = self.coordinate_read(turn, task, request.key, read, found).map_err(|it| *it)
-        else {
-            return;
-        };
-        if !turn.is_over_budget {
-            let request = Request { key, operation: Operation::Read(read), ..request };
-            return self.fail_or_forward(turn, task.origin, request, failure);
-        }
-        let procedure = self.prepare_procedure(turn, &read);
+        let Operation::Read(read) = &request.operation else { return };
+        let procedure = self.prepare_procedure(turn, read);
         let now = turn.now;
         self.start_job(
             task.partition,
-            Request { key, operation: Operation::Read(read), ..request },
+            request,
             move |request, partition, txn| {
                 let Operation::Read(read) = &request.operation else { return Err(Failure::NotUnderstood) };
-                let found = partition.read(txn, &request.key, read, now.wall_ms)?;
-                procedure.run(partition, txn, found)
+                procedure.read(partition, txn, &request.key, read, now.wall_ms)
             },
             move |core, turn, request, outcome| match outcome {
-                Some(Ok(found)) => core.read_or_fail(turn, task, request, Some(found)),
+                Some(Ok(found)) => core.read_or_fail(turn, task, request, quorum, Some(found)),
                 Some(Err(failure)) => core.fail_or_forward(turn, task.origin, request, failure),
                 None => core.restart_request(turn, task, request, now.mono_ms),
             },
@@ -83,7 +75,11 @@ impl Core {
         let from_ms = if matches!(task.origin, Origin::Client(_)) { turn.now.mono_ms } else { started_ms };
         let deadline_ms = from_ms.saturating_add(task.timeout_ms);
         if deadline_ms >= turn.now.mono_ms {
-            self.dispatch(turn, QueuedRequest { origin: task.origin, request, deadline_ms });
+            let request = Request { timeout_ms: u32::try_from(deadline_ms - turn.now.mono_ms).ok(), ..request };
+            let again = self.unstarted(turn, Caller::Answer(task.origin), Box::new(request));
+            self.requeue(again, Ticket::NOBODY);
+            // In this turn it is done in place, so that it is not discarded again.
+            self.advance_woken(turn);
         }
     }
 }

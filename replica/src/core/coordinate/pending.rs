@@ -2,9 +2,7 @@
 //!
 //! A request is removed from the pending ones when it ends, so a late response finds nothing to count towards.
 
-use std::collections::BTreeMap;
-
-use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
+use crate::core::coordinate::{Awaited, PendingRequest};
 use crate::core::{Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -64,17 +62,15 @@ impl Core {
             QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(turn, ticket),
             QuorumState::Waiting => {}
             QuorumState::Impossible => {
-                if let Some(pending) = self.pending_requests.remove(&ticket)
-                    && let Some(retry) = self.retry_or_fail(turn, ticket, pending)
-                {
-                    self.dispatch(turn, retry);
+                if let Some(pending) = self.pending_requests.remove(&ticket) {
+                    self.retry_or_fail(turn, ticket, pending);
                 }
             }
             QuorumState::Reached => {
                 let Some(pending) = self.pending_requests.remove(&ticket) else { return };
                 match pending.awaited {
                     Awaited::Write(_) => self.answer_write(turn, pending),
-                    _ => self.finish_read(turn, pending),
+                    _ => self.finish_merged_read(turn, pending),
                 }
             }
         }
@@ -170,22 +166,17 @@ impl Core {
             }
         }
 
-        let mut retries: BTreeMap<Route, Vec<QueuedRequest>> = BTreeMap::new();
         for ticket in timed_out {
             // These may still complete the quorum, and so end the request.
             self.count_waiting_acks(turn, ticket);
             let Some(pending) = self.pending_requests.remove(&ticket) else { continue };
             if pending.deadline_ms > turn.now.mono_ms {
                 // Only the grace period has ended, so there is time for a retry.
-                let queue = retries.entry(pending.route()).or_default();
-                if let Some(retry) = self.retry_or_fail(turn, ticket, pending) {
-                    queue.push(retry);
-                }
+                self.retry_or_fail(turn, ticket, pending);
             } else {
                 self.finish_without_quorum(turn, pending);
             }
         }
-        self.queue_in_front(retries);
     }
 
     /// Ends a request with the answers received so far.

@@ -1,13 +1,13 @@
 //! Retries requests that were forwarded to a node that failed before it answered.
 //!
-//! A read goes to the next owner. A write may already have been executed, so it is retried only if it is idempotent and
+//! A read goes to the next owner, unless it could see a later write of its connection there. A write may already have been executed, so it is retried only if it is idempotent and
 //! the [`RetryPolicy`] allows it.
 
 use std::sync::Arc;
 
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
-use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
+use crate::core::coordinate::{Awaited, Caller, PendingRequest};
 use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -66,37 +66,44 @@ impl Core {
         *last = ticket.max(*last);
     }
 
-    /// Returns an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
-    pub(super) fn retry_or_fail(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        ticket: Ticket,
-        mut pending: PendingRequest,
-    ) -> Option<QueuedRequest> {
+    /// Returns the least time for the first retry of a request with the default timeout. Noticing a silent node takes most of that.
+    pub(super) fn retry_timeout_ms(&self) -> u64 {
+        self.settings.timeout_ms / 4 * 3
+    }
+
+    /// Returns whether a second attempt of a forwarded read could see a later write of its connection.
+    pub(super) fn is_overtaken(&self, ticket: Ticket, read: &Request) -> bool {
+        self.pipelines
+            .with_read(read.partition, ticket)
+            .is_some_and(|pipeline| pipeline.is_overtaken(ticket, &read.key))
+    }
+
+    /// Queues an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
+    pub(super) fn retry_or_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
         let PendingRequest { origin, deadline_ms, partition, .. } = pending;
         if let Awaited::Forwarded { write, .. } = &mut pending.awaited {
             // Answers can arrive out of order, and a retry could undo a later write.
             write.take_if(|_| ticket < self.last_write_executed[usize::from(partition.number())]);
         }
         match pending.awaited {
+            Awaited::Forwarded { read: Some(ref request), .. } if self.is_overtaken(ticket, request) => {
+                self.finish_without_quorum(turn, pending);
+            }
             Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
                 let has_default_timeout = self.timeout_ms(&request) == self.settings.timeout_ms;
                 let mut request = with_time_left(turn, *request, deadline_ms);
-                // Noticing a silent node takes most of the default timeout. The first retry gets time of its own.
                 if has_default_timeout && matches!(origin, Origin::Client(_)) {
-                    request.timeout_ms = request.timeout_ms.max(u32::try_from(self.settings.timeout_ms / 4 * 3).ok());
+                    request.timeout_ms = request.timeout_ms.max(u32::try_from(self.retry_timeout_ms()).ok());
                 }
                 if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
                     self.retried_writes.insert(id);
                 }
-                let deadline_ms = turn.now.mono_ms.saturating_add(self.timeout_ms(&request));
-                Some(QueuedRequest { origin, request, deadline_ms })
+                let again = self.unstarted(turn, Caller::Answer(origin), Box::new(request));
+                self.requeue(again, ticket);
             }
-            _ => {
-                self.finish_without_quorum(turn, pending);
-                None
-            }
+            _ => self.finish_without_quorum(turn, pending),
         }
+        self.pipelines.wake(partition);
     }
 
     /// Marks the quorum failure of a retried write as "may take effect".

@@ -1,19 +1,31 @@
 //! Routing: executes a request on this node, or forwards it to another.
 //!
-//! The coordinator of a partition is its first reachable owner. A request arrives from a client at [`Core::on_client`],
-//! or from another node at [`Core::on_forward`]. This module chooses its next node, and [`forward`] sends it there.
+//! The coordinator of a partition is its first reachable owner. Every request arrives at [`Core::on_request`]. When its turn
+//! has come, [`Core::next_hop`] chooses its node, and [`forward`] sends it there.
 
+mod changes;
 mod forward;
 
-use crate::core::coordinate::ForwarderRole;
-use crate::core::coordinate::route::forward::Hop;
-use crate::core::{Core, Event, Origin, RequestId, TICK_MS, TurnState};
+use crate::context::Context;
+use crate::core::coordinate::Caller;
+use crate::core::coordinate::pipeline::Unstarted;
+use crate::core::{Core, Event, Origin, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::layout::detours::Detour;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, Route};
+
+pub(in crate::core) use changes::OldRoute;
+pub(super) use forward::Hop;
+
+/// The node that takes a request next.
+pub(super) enum NextHop {
+    Here,
+    Node(NodeId, Hop),
+    None(Failure),
+}
 
 /// Returns how much longer the forwarding node waits than the coordinator.
 pub(super) fn slack_ms(timeout_ms: u64) -> u64 {
@@ -29,78 +41,95 @@ pub(super) fn with_time_left(turn: &TurnState<'_>, mut request: Request, deadlin
     request
 }
 
-/// Returns whether a request reads or writes keys, and so needs a quorum.
-fn is_keyed(request: &Request) -> bool {
-    matches!(request.operation, Operation::Write(_) | Operation::Read(_))
-}
-
 impl Core {
-    /// Handles a request of one of this node's clients.
-    pub(in crate::core) fn on_client(&mut self, turn: &mut TurnState<'_>, id: RequestId, mut request: Request) {
-        self.normalize_locality(&mut request);
-        if self.jobs.is_busy(request.partition) {
-            return self.jobs.queue_event(request.partition, Event::Client(id, request), turn.now);
+    /// Handles a request of a client or of another node. An owner that forwards a read sends its `clock` along.
+    #[inline]
+    pub(in crate::core) fn on_request(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        caller: Caller,
+        mut request: Box<Request>,
+        clock: Option<Box<Context>>,
+    ) {
+        let origin = caller.origin();
+        let partition = request.partition;
+        if !self.pipelines.has_earlier(origin, partition) {
+            let Some(ordinary) = self.try_fast(turn, caller, request) else { return };
+            request = ordinary;
         }
-        let origin = Origin::Client(id);
-        let Some(view) = self.view.clone() else {
+        self.normalize_locality(&mut request);
+        if self.jobs.is_busy(partition) {
+            let event = match origin {
+                Origin::Client(id) => Event::Client(id, *request),
+                Origin::Node(from, ticket, _) => Event::Peer(from, Message::Forward(ticket, *request)),
+            };
+            return self.jobs.queue_event(partition, event, turn.now);
+        }
+        if self.view.is_none() {
             return turn.out.push(origin.fail(Failure::NotAnOwner));
-        };
-        let Some(request) = self.queue_or_admit(turn, origin, request) else { return };
-        let route = request.route();
-        let partition = route.partition;
+        }
         if matches!(request.operation, Operation::Entropy) {
             return turn.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
         }
-        if !is_keyed(&request) {
-            return self.route_unkeyed(turn, &view, origin, request);
+        let mut new = self.unstarted(turn, caller, request);
+        // That clock has not waited for a flush, which a write-back read would need.
+        if let (Origin::Node(from, ..), Some(clock)) = (origin, clock)
+            && self.role_of(from, partition) == Part::Owner
+            && !new.request.quorum.write_back
+            && new.request.quorum.need(2).max_count() > 1
+        {
+            new.barrier.add_forwarder(from, clock);
         }
+        self.enqueue(turn, new);
+    }
 
-        // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
+    #[inline]
+    pub(super) fn next_hop(&self, view: &View, next: &mut Unstarted) -> NextHop {
+        let request = &*next.request;
+        if let Origin::Node(from, ..) = next.caller.origin() {
+            return self.next_hop_of_forwarded(from, request);
+        }
+        if !request.is_keyed() {
+            return self.next_hop_of_unkeyed(view, request);
+        }
+        // Reads go where writes go, so that a connection's requests take effect in their order.
+        let route = request.route();
         if let Some(Detour::Through(peer, _)) = view.detour(route) {
-            self.forward_as(turn, origin, *peer, request, Hop::Detour);
-            return;
+            return NextHop::Node(*peer, Hop::Detour);
         }
         let Some(mut to) = view.first_hop(route) else {
-            return turn.out.push(origin.fail(no_coordinator(&view, partition)));
+            return NextHop::None(no_coordinator(view, route.partition));
         };
-        if to == self.me.node
-            && let Some(substitute) = self.substitute_coordinator(&request)
-        {
+        if to == self.me.node {
+            let Some(substitute) = self.substitute_coordinator(request) else { return NextHop::Here };
             to = substitute;
         }
-        if self.should_bypass(to, &request) {
-            self.read_in_place_of(turn, to, origin, request);
-        } else if to == self.me.node {
-            self.coordinate(turn, origin, request, None);
-        } else {
-            let may_be_hedged = matches!(request.operation, Operation::Read(_)) && self.can_replace(to, route);
-            let ticket = self.forward(turn, origin, to, request);
-            if may_be_hedged {
-                self.hedges.start(ticket, turn.now.mono_ms);
-            }
-        }
+        self.bypass(to, next).unwrap_or(NextHop::Node(to, Hop::Direct))
     }
 
     /// Routes a client's request that is neither a read nor a write, such as a scan.
-    fn route_unkeyed(&mut self, turn: &mut TurnState<'_>, view: &View, origin: Origin, request: Request) {
+    fn next_hop_of_unkeyed(&self, view: &View, request: &Request) -> NextHop {
         let Route { partition, locality } = request.route();
         let me = self.me.node;
         let Some(coordinator) = view.coordinator_for(partition, locality) else {
-            return turn.out.push(origin.fail(no_coordinator(view, partition)));
+            return NextHop::None(no_coordinator(view, partition));
         };
         let owners = &view.replicas(partition).serving;
         // The coordinator knows every acknowledged write. Another owner may receive one a moment later, so it answers
         // only if the client has asked for a quorum of one.
         let may_answer = coordinator == me || (request.quorum.nodes == Some(1) && owners.contains(&me));
-        // A node with a partial copy must not answer a request about the whole partition.
-        if may_answer && self.can_be_read(partition) {
-            self.coordinate(turn, origin, request, None);
+        if coordinator == me
+            && let Some(substitute) = self.substitute_coordinator(request)
+        {
+            NextHop::Node(substitute, Hop::Direct)
+        } else if may_answer && self.can_be_read(partition) {
+            NextHop::Here
         } else if coordinator != me {
-            self.forward(turn, origin, coordinator, request);
+            NextHop::Node(coordinator, Hop::Direct)
         } else if let Some(&other) = owners.iter().find(|node| **node != me && view.alive.contains(node)) {
-            self.forward(turn, origin, other, request);
+            NextHop::Node(other, Hop::Direct)
         } else {
-            turn.out.push(origin.fail(Failure::NotAnOwner));
+            NextHop::None(Failure::NotAnOwner)
         }
     }
 
@@ -118,56 +147,33 @@ impl Core {
         {
             self.forward(turn, Origin::Node(from, ticket, request.partition), to, request);
         } else {
-            self.on_forward(turn, from, ticket, request, None);
+            let caller = Caller::Answer(Origin::Node(from, ticket, request.partition));
+            self.on_request(turn, caller, Box::new(request), None);
         }
     }
 
-    /// Handles a forwarded request. An owner coordinates or refuses it, and forwards it again only to a node that knows
+    /// Routes a forwarded request. An owner coordinates or refuses it, and forwards it again only to a node that knows
     /// more of the partition. A stand-in coordinates if no owner is reachable. Any other node relays the request to the
     /// node that it would ask itself.
-    pub(in crate::core) fn on_forward(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        from: NodeId,
-        ticket: Ticket,
-        mut request: Request,
-        role: Option<ForwarderRole>,
-    ) {
-        self.normalize_locality(&mut request);
-        let partition = request.partition;
-        if self.jobs.is_busy(partition) {
-            return self.jobs.queue_event(partition, Event::Peer(from, Message::Forward(ticket, request)), turn.now);
-        }
-        let origin = Origin::Node(from, ticket, partition);
-        let route = request.route();
-        // Relayed requests are kept in order like those of local clients.
-        let is_relay = self.role_of(self.me.node, partition) == Part::StandIn;
-        if is_relay || self.is_taking_over(route) {
-            let Some(admitted) = self.queue_or_admit(turn, origin, request) else { return };
-            request = admitted;
-        }
-
-        let coordinates = self.may_coordinate(&request);
-        if is_keyed(&request) && self.timeout_ms(&request) > 0 {
-            let mut next = self.skipped_owner(route, from);
+    fn next_hop_of_forwarded(&self, from: NodeId, request: &Request) -> NextHop {
+        let coordinates = self.may_coordinate(request);
+        if (request.is_keyed() || request.is_listing()) && self.timeout_ms(request) > 0 {
+            let mut next = self.skipped_owner(request.route(), from);
             if next.is_none() {
-                next = self.substitute_coordinator(&request);
+                next = self.substitute_coordinator(request);
             }
-            if next.is_none() && !coordinates {
-                next = self.relay_target(route, from);
+            if next.is_none() && !coordinates && request.is_keyed() {
+                next = self.relay_target(request.route(), from);
             }
             if let Some(to) = next {
-                // The shrinking timeout ends a loop between two nodes that rank the owners differently.
-                request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
-                self.forward(turn, origin, to, request);
-                return;
+                return NextHop::Node(to, Hop::Direct);
             }
         }
         // A node with a partial copy must not answer a request about the whole partition.
-        if coordinates && (is_keyed(&request) || self.can_be_read(partition)) {
-            self.coordinate(turn, origin, request, role.map(|role| (from, role)));
+        if coordinates && (request.is_keyed() || self.can_be_read(request.partition)) {
+            NextHop::Here
         } else {
-            turn.out.push(origin.fail(Failure::NotAnOwner));
+            NextHop::None(Failure::NotAnOwner)
         }
     }
 
@@ -178,7 +184,7 @@ impl Core {
         if view.replicas(partition).serving.contains(&self.me.node) {
             return true;
         }
-        is_keyed(request) && view.coordinator(partition).is_none() && view.stand_ins(partition).contains(&self.me.node)
+        request.is_keyed() && view.coordinator(partition).is_none() && view.stand_ins(partition).contains(&self.me.node)
     }
 
     /// Returns the node that this one would ask itself, unless that is the sender or this node.
@@ -209,23 +215,18 @@ impl Core {
     }
 
     /// Returns the node that coordinates while this one is catching up or leaving: the next reachable owner. The last owner
-    /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
+    /// coordinates regardless. Reads go there too, to stay behind the writes. A full stand-in sends
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn substitute_coordinator(&self, request: &Request) -> Option<NodeId> {
-        if !is_keyed(request) || self.timeout_ms(request) == 0 {
+        if !(request.is_keyed() || request.is_listing()) || self.timeout_ms(request) == 0 {
             return None;
         }
         let route = request.route();
         if self.partitions_without_hint_room.contains(&route.partition) {
             return self.next_stand_in(route.partition);
         }
-        if !self.is_leaving && !self.was_away_from(route) {
-            // A read can leave this copy out and merge those of the other owners.
-            let is_cluster_read =
-                matches!(request.operation, Operation::Read(_)) && route.locality == Locality::Cluster;
-            if is_cluster_read || self.can_be_read(route.partition) {
-                return None;
-            }
+        if !self.is_leaving && !self.was_away_from(route) && self.can_be_read(route.partition) {
+            return None;
         }
         if self.can_be_read(route.partition) {
             self.next_owner(route, self.me.node)

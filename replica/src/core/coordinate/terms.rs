@@ -16,14 +16,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use self::votes::Voter;
-use crate::context::Context;
-use crate::core::coordinate::session::PULL_TIMEOUT_MS;
-use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest, Task};
-use crate::core::{Action, Core, Origin, TurnState};
+use crate::core::coordinate::{Awaited, PendingRequest, Task};
+use crate::core::{Action, Core, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Message;
 use crate::message::term::{Ballot, Promise, TermBody, TermMessage};
-use crate::operation::{Operation, Request, Write, Written};
+use crate::operation::{Failure, Operation, Request, Write, Written};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
 
 /// The time after which an owner is asked again for a promise.
@@ -40,20 +38,13 @@ struct Term {
 #[derive(Debug, Default)]
 pub(in crate::core) struct Terms {
     own: BTreeMap<Route, Term>,
-    /// The calls that wait for promises, and the requests that must not overtake them.
-    waiting: BTreeMap<Route, Vec<QueuedRequest>>,
     pub(in crate::core) voter: Voter,
 }
 
 impl Terms {
     #[inline]
-    pub(super) fn holds_requests(&self, route: Route) -> bool {
-        !self.waiting.is_empty() && self.waiting.contains_key(&route)
-    }
-
-    #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.voter.is_idle()
+        self.voter.is_idle()
     }
 
     /// Ends this node's terms of a partition. The next call begins another.
@@ -105,7 +96,7 @@ impl Core {
             .filter(move |(_, promise)| clock.is_some_and(|clock| clock.has_all_of(&promise.clock)))
     }
 
-    fn has_promises(&self, route: Route, need: QuorumCounts) -> bool {
+    pub(super) fn has_promises(&self, route: Route, need: QuorumCounts) -> bool {
         let Some(view) = self.view.as_ref().filter(|_| self.current_term(route).is_some()) else { return false };
         let replicas = view.replicas_on(route);
         let mut owners = Receipt::read_by(self.me.node);
@@ -123,25 +114,8 @@ impl Core {
             == QuorumState::Reached
     }
 
-    /// Returns a request that can be executed now, and otherwise keeps it until a term has begun.
-    pub(super) fn await_term(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request) -> Option<Request> {
-        let route = task.route();
-        let is_keyed = matches!(request.operation, Operation::Read(_) | Operation::Write(_));
-        let mut waits = is_keyed && self.terms.holds_requests(route);
-        if task.is_in_term && !waits {
-            self.prepare(turn, route);
-            waits = !self.has_promises(route, task.required_quorum);
-        }
-        if !waits {
-            return Some(request);
-        }
-        let deadline_ms = turn.now.mono_ms.saturating_add(task.timeout_ms);
-        self.terms.waiting.entry(route).or_default().push(QueuedRequest { origin: task.origin, request, deadline_ms });
-        None
-    }
-
     /// Begins a term unless this node has one, and asks for the promises and events that it lacks.
-    fn prepare(&mut self, turn: &mut TurnState<'_>, route: Route) {
+    pub(super) fn prepare_term(&mut self, turn: &mut TurnState<'_>, route: Route) {
         if self.current_term(route).is_none() {
             // The time keeps the numbers rising where all owners are new.
             let number = turn.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
@@ -161,18 +135,6 @@ impl Core {
                 Some(clock) => self.pull_if_lacking(turn, route.partition, node, &clock),
                 None => self.send_after_promise(turn, route.partition, send(node, route, TermBody::Prepare(number))),
             }
-        }
-    }
-
-    fn pull_if_lacking(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, from: NodeId, clock: &Context) {
-        let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.clock().has_all_of(clock)) else {
-            return;
-        };
-        if !local.is_far_behind() {
-            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
-        }
-        if local.can_pull() && local.cluster.is_replica {
-            self.pull(turn, partition, from);
         }
     }
 
@@ -242,34 +204,15 @@ impl Core {
         self.vote(turn, route.partition, self.me.node, ticket);
     }
 
-    /// Casts the votes and starts the requests that can proceed now.
-    pub(super) fn resume_terms(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+    /// Casts the votes whose events have arrived.
+    pub(super) fn resume_votes(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         for route in routes_of(partition) {
             self.decide_ballots(turn, route);
-            let Some(first) = self.terms.waiting.get(&route).and_then(|waiting| waiting.first()) else { continue };
-            if self.term_quorum(&first.request).is_none_or(|need| self.has_promises(route, need)) {
-                for queued in self.terms.waiting.remove(&route).unwrap_or_default() {
-                    self.dispatch(turn, queued);
-                }
-            }
         }
     }
 
-    /// Fails the waiting requests that have timed out, and routes the others again, which asks again for what they lack.
-    pub(super) fn restart_waiting_for_terms(&mut self, turn: &mut TurnState<'_>) {
-        self.watch_ballots(turn);
-        for queued in std::mem::take(&mut self.terms.waiting).into_values().flatten() {
-            if queued.deadline_ms > turn.now.mono_ms {
-                self.dispatch(turn, queued);
-            } else {
-                self.fail_without_term(turn, queued.origin, &queued.request);
-            }
-        }
-    }
-
-    fn fail_without_term(&self, turn: &mut TurnState<'_>, origin: Origin, request: &Request) {
-        let need = self.term_quorum(request).unwrap_or(request.quorum.need(1));
-        let answered = [self.me.node].into_iter().chain(self.voters(request.route()).map(|(node, _)| node));
-        turn.out.push(origin.fail(self.no_quorum(request.partition, need, answered.collect(), false)));
+    pub(super) fn failure_without_term(&self, task: Task) -> Failure {
+        let answered = [self.me.node].into_iter().chain(self.voters(task.route()).map(|(node, _)| node));
+        self.no_quorum(task.partition, task.required_quorum, answered.collect(), false)
     }
 }

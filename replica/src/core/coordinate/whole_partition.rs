@@ -1,4 +1,5 @@
-//! Requests about a whole partition, such as a scan or a count. One node answers from its own copy, without a quorum.
+//! Requests about a whole partition, such as a scan or a count. One node answers from its own copy. A scan or a count has
+//! passed a read barrier before.
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ mod acks;
 use std::sync::Arc;
 
 use crate::context::MAX_RUN_EVENTS;
-use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
+use crate::core::coordinate::{Awaited, PendingRequest, Task};
 use crate::core::durability::WaitFor;
 use crate::core::replicate::{Ack, estimated_bytes};
 use crate::core::{Action, Core, Origin, TurnState};
@@ -339,8 +339,7 @@ impl Core {
 /// Returns the acknowledgement to send to the forwarding node, if that node is to count them.
 #[inline]
 fn ack_to_forwarder(task: Task, write: &OutgoingWrite) -> Option<Ack> {
-    let Some((forwarder, ForwarderRole::CountsAcks)) = task.forwarder else { return None };
-    let Origin::Node(_, ticket, _) = task.origin else { return None };
+    let (true, Origin::Node(forwarder, ticket, _)) = (task.forwarder_counts_acks, task.origin) else { return None };
     // The result travels with the delta, so only a recipient would get it.
     if !write.recipients.contains(&forwarder) {
         return None;

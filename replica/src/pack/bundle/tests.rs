@@ -74,9 +74,19 @@ fn sample() -> (Bundle, Vec<Message>) {
     let request = |operation| Request { timeout_ms: Some(900), ..Request::new(partition(1), "cart", operation) };
     let write = Request { quorum: Quorum::of(1), ..request(Operation::Write(Write::Set(b"milk".to_vec()))) };
     let read = request(Operation::Read(Read::Cells(vec![CellId::value()])));
-    bundle.add_request(Ticket(3), &write, None, &mut delta.actors);
-    bundle.add_request(Ticket(4), &read, Some(77), &mut delta.actors);
-    bundle.add_check(partition(2), Ticket(5), b"cart", 78);
+    bundle.add_write(Ticket(3), &write, &mut delta.actors);
+    // Nodes before 0.5.0 send the next two.
+    bundle.add(super::header(super::Kind::Read, partition(1), Ticket(4)), &mut delta.actors, |packer| {
+        packer.byte(0);
+        packer.array(900_u32.to_le_bytes());
+        packer.array(77_u64.to_le_bytes());
+        packer.bytes(b"cart");
+        packer.bytes.extend(postcard::to_allocvec(&Read::Cells(vec![CellId::value()])).unwrap());
+    });
+    bundle.add(super::header(super::Kind::Check, partition(2), Ticket(5)), &mut delta.actors, |packer| {
+        packer.array(78_u64.to_le_bytes());
+        packer.array(*b"cart");
+    });
     messages.extend([
         Message::ForwardWrite(Ticket(3), write),
         Message::ForwardRead(Ticket(4), read, 77),
@@ -158,5 +168,27 @@ quickcheck! {
             record::write_place(&mut written, place.borrowed());
             written == record::encode(place)
         })
+    }
+}
+
+#[test]
+fn clock_items_keep_their_bytes_and_survive_any_damage() {
+    let mut actors = crate::pack::ActorTable::default();
+    let mut packer = BundlePacker::default();
+    let actor = crate::Actor { node: sender(), incarnation: crate::Incarnation(1) };
+    let clock: crate::Context = [crate::Dot::new(actor, 1), crate::Dot::new(actor, 2)].into_iter().collect();
+    packer.add_clock_query(partition(1), Ticket(2), None);
+    packer.add_clock_query(partition(1), Ticket(3), Some(b"k"));
+    packer.add_clock(partition(1), Ticket(4), &clock, Some(5), 6, &mut actors);
+    let bundle = packer.take(&actors).unwrap();
+    let hex: String = bundle.items.iter().map(|byte| format!("{byte:02x}")).collect();
+    let expected = "0a0100000000000200000000000000 0b01000100000003000000000000006b 0c0100150000000400000000000000 \
+        0600000000000000 010500000000000000 01000101";
+    assert_eq!(hex, expected.replace(' ', ""));
+    assert!(matches!(&bundle.to_messages(sender())[..], [_, _, Message::FetchedState(.., sent)] if *sent == clock));
+    for bit in 0..8 * bundle.items.len() {
+        let mut damaged = bundle.clone();
+        damaged.items[bit / 8] ^= 1 << (bit % 8);
+        assert!(damaged.to_messages(sender()).iter().all(Message::is_well_formed));
     }
 }

@@ -1,4 +1,4 @@
-//! The fast path of a cluster: bundles, checked reads, and the way back to ordinary requests.
+//! The fast path of a cluster: bundles, reads of an owner's own copy, and the way back to ordinary requests.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -70,7 +70,7 @@ fn assert_equal_copies(nodes: &Nodes) {
 }
 
 #[test]
-fn pipeline_takes_one_bundle_on_each_link_and_a_match_takes_one_byte() {
+fn pipeline_takes_one_bundle_on_each_link() {
     for (at, bundles) in [(0, 4), (1, 4), (2, 4)] {
         let mut nodes = three();
         let sent = record(&mut nodes);
@@ -80,7 +80,7 @@ fn pipeline_takes_one_bundle_on_each_link_and_a_match_takes_one_byte() {
         assert_equal_copies(&nodes);
         assert_eq!(shown(&run(&mut nodes, at, keys().map(|key| get(&key)))), Vec::from_iter(keys()));
         let [(_, true), (reply_bytes, true)] = sent.take()[..] else { panic!("one bundle each way") };
-        assert!(reply_bytes < 100 + 50, "{reply_bytes}");
+        assert!(reply_bytes < 100 * 40, "{reply_bytes}");
     }
 }
 
@@ -217,18 +217,16 @@ fn write_whose_coordinator_has_exited_is_retried_on_the_next_owner() {
 }
 
 #[test]
-fn write_is_acknowledged_and_a_read_confirmed_only_after_the_flush() {
+fn write_is_acknowledged_only_after_the_flush() {
     for at in [0, 1] {
         let mut nodes = Nodes::new(3, Settings::default());
         nodes.hold_flushes();
         assert_eq!(run(&mut nodes, at, [set("k", "v")]), []);
         assert_eq!(nodes.flush(2), []);
-        assert_eq!(run(&mut nodes, 2, [get("k")]), [], "the coordinator may still lose the write");
         let answers = nodes.flush(0);
         let written = answers.iter().find_map(|(_, it)| if let Answer::Written(it) = it { Some(it) } else { None });
         let holders = written.unwrap().receipt.holders.iter().map(|holder| (holder.node, holder.medium));
         assert_eq!(Vec::from_iter(holders), [0, 2].map(|at| (nodes.id(at), AckLevel::Disk)));
-        assert!(shown(&answers).contains(&"v".to_owned()));
     }
 }
 
@@ -262,7 +260,7 @@ fn submitted_requests_end_with_briefs() {
 #[test]
 fn request_that_the_shell_does_not_admit_or_that_is_late_is_returned_unexecuted() {
     for (request, waited_ms, is_admitted) in
-        [(set("k", "v"), 0, false), (get("k"), 0, false), (set("k", "v"), 2_000, true), (get("k"), 2_000, true)]
+        [(set("k", "v"), 0, false), (get("k"), 0, false), (set("k", "v"), 2_000, true)]
     {
         let mut nodes = three();
         let [(_, Message::Bundle(bundle))] = &pipeline(&mut nodes, 1, [request])[..] else { panic!("one bundle") };
@@ -270,7 +268,7 @@ fn request_that_the_shell_does_not_admit_or_that_is_late_is_returned_unexecuted(
         let sent = nodes.turn(0, |turn| {
             returned = turn.receive(from, &mut bundle.items(), waited_ms, &mut |_, _, _| is_admitted);
         });
-        assert!(returned.is_some_and(|message| message.is_request()) && sent.is_empty());
+        assert!(returned.is_some() && sent.is_empty());
         assert!(nodes.contents(0).cells.is_empty());
     }
 }
@@ -359,24 +357,25 @@ fn read_is_forwarded_again_if_the_copies_still_differ_or_the_view_has_changed() 
 }
 
 #[test]
-fn value_that_has_become_large_is_read_by_the_coordinator() {
+fn owner_reads_a_large_value_from_its_own_copy() {
     let mut nodes = three();
     let value = "large".repeat(100_000);
     let read = pipeline(&mut nodes, 2, [get("k")]);
     run(&mut nodes, 0, [set("k", &value)]);
     let sent = record(&mut nodes);
     assert!(shown(&nodes.answers_to(|nodes| nodes.deliver(2, read))) == [value.as_str()]);
-    assert!(sent.take().iter().any(|(bytes, _)| *bytes > value.len()));
+    assert!(sent.take().iter().all(|(bytes, _)| *bytes < 100));
 }
 
 #[test]
-fn digest_shows_no_write_that_either_node_must_still_flush() {
-    for flushing in [0, 2] {
-        let mut nodes = three();
-        nodes.set_settings(flushing, Settings::default());
+fn read_shows_no_write_that_its_node_must_still_flush() {
+    for at in [0, 2] {
+        let mut nodes = Nodes::new(3, Settings::default());
         nodes.hold_flushes();
         nodes.up_undetected(&[0, 2]);
-        assert_eq!(run(&mut nodes, 2, [set("k", "v"), get("k")]), []);
+        nodes.set_view(0, &[0, 2]);
+        assert_eq!(run(&mut nodes, at, [set("k", "v"), get("k")]), []);
+        assert_eq!(shown(&nodes.flush(at)), ["v"]);
     }
 }
 

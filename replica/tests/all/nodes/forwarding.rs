@@ -112,7 +112,7 @@ fn read_taken_over_from_a_stalled_coordinator_does_not_see_later_pipelined_write
     assert_eq!(value(&nodes.answers_to(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
     nodes.up_undetected(&[0, 1, 2]);
     let sent = nodes.handle(2, Event::Client(RequestId(77), read()));
-    assert!(matches!(sent[..], [(_, Message::Fetch(..))]), "it is carried out here: {sent:?}");
+    assert!(sent.iter().any(|(to, _)| *to == nodes.id(1)), "it is carried out here: {sent:?}");
     assert!(nodes.send(2, set("later")).is_empty(), "it waits for the read");
     assert!(nodes.send(2, read()).is_empty(), "and this for the write");
     let answers = nodes.answers_to(|nodes| nodes.deliver(2, sent));
@@ -185,14 +185,14 @@ fn forwarded_write_is_still_answered_by_a_coordinator_that_is_shutting_down() {
     assert_eq!(writer(&nodes, &answers), 0);
 }
 
-/// The new coordinator may not have that write yet, and the client has pipelined commands around it.
+/// The new coordinator may not have that write yet, and the client has pipelined commands behind it.
 #[test]
 fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
     for is_answered in [true, false] {
         let mut nodes = Nodes::new(3, Settings::default());
         nodes.send(2, set("before"));
         let client = |id, request| Event::Client(RequestId(id), request);
-        let forwarded = [(6, read()), (7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
+        let forwarded = [(7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
         let answers = nodes.answers_to(|nodes| {
             nodes.up(&[1, 2]);
             let _waits = nodes.handle(2, client(9, set("later")));
@@ -211,7 +211,6 @@ fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
             assert_eq!(of_it.len(), 1, "{answers:?}");
             of_it
         };
-        assert_eq!(value(&answer_to(6)).as_deref(), Some("before"));
         assert_eq!(matches!(answer_to(7)[..], [(_, Answer::Written(_))]), is_answered);
         assert_eq!(value(&answer_to(8)).as_deref(), Some(if is_answered { "v" } else { "before" }));
         assert!(matches!(answer_to(9)[..], [(_, Answer::Written(_))]));
@@ -300,7 +299,7 @@ fn requests_forwarded_to_an_exited_node_are_retried_in_order() {
     for has_increment in [false, true] {
         let mut nodes = Nodes::new(3, Settings::default());
         let increment = has_increment.then(|| request("n", Operation::Write(Write::Increment(CellId::value(), 1))));
-        for (id, request) in (7..).zip([set("first"), read(), set("second")].into_iter().chain(increment)) {
+        for (id, request) in (6..).zip([increment.unwrap_or(set("zeroth")), set("first"), read(), set("second")]) {
             let _lost = nodes.handle(2, Event::Client(RequestId(id), request));
         }
         nodes.up(&[1, 2]);

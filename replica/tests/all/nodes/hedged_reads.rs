@@ -123,10 +123,10 @@ fn read_with_blocking_read_repair_answers_only_after_a_quorum_has_flushed_the_va
 fn pending_read_does_not_see_a_write_that_its_coordinator_accepted_after_it() {
     let mut three = nodes_with_a_value();
     let value_of = |answers: &[(replica::RequestId, Answer)]| match answers {
-        [(_, Answer::Found(found))] => {
+        [(_, Answer::Found(found)), (_, Answer::Written(_))] => {
             found.cell(&CellId::value()).and_then(|cell| Some(reading::winner(&cell.live)?.into_owned()))
         }
-        other => panic!("one answer: {other:?}"),
+        other => panic!("the read, then the write: {other:?}"),
     };
     for (later, seen) in [(Write::Set(b"later".to_vec()), b"v".as_slice()), (Write::RemoveKey, b"later")] {
         let fetches = three.handle(0, Event::Client(RequestId(77), read()));
@@ -146,9 +146,8 @@ fn pending_read_does_not_see_a_write_that_its_coordinator_accepted_after_it() {
     assert_eq!(value_of(&answers).as_deref(), Some(b"by another".as_slice()));
 }
 
-/// Forwarding involves two owners: the one that forwards a read attaches its own digest.
 #[test]
-fn read_forwarded_by_an_owner_with_a_matching_digest_reaches_quorum_without_a_third_node() {
+fn owner_and_coordinator_make_a_read_quorum_without_a_third_node() {
     let mut three = nodes_with_a_value();
     let before = three.sent_count();
     let answers = three.send(2, read());
@@ -165,17 +164,17 @@ fn read_forwarded_by_an_owner_with_a_matching_digest_reaches_quorum_without_a_th
     from_all.quorum.nodes = Some(3);
     let before = three.sent_count();
     assert!(has_value(&three.send(2, from_all)));
-    assert_eq!(three.sent_count() - before, 6, "two do not make three");
+    assert_eq!(three.sent_count() - before, 4, "two do not make three");
 }
 
 #[test]
-fn forwarding_owner_with_a_different_digest_does_not_count_in_the_read_quorum() {
+fn digest_from_an_earlier_release_does_not_count_in_the_read_quorum() {
     let mut three = nodes_with_a_value();
     let from = three.id(2);
     for (read, digest, expected) in [(read(), 4711, 1), (Request { quorum: Quorum::of(1), ..read() }, 4711, 0)] {
         let sent = three.handle(0, Event::Peer(from, Message::ForwardRead(Ticket(9), read, digest)));
-        let fetches = sent.iter().filter(|(_, message)| matches!(message, Message::Fetch(..))).count();
-        assert_eq!(fetches, expected, "{sent:?}");
+        let queries = sent.iter().filter(|(_, message)| matches!(message, Message::Bundle(_))).count();
+        assert_eq!(queries, expected, "{sent:?}");
     }
 }
 
@@ -191,4 +190,12 @@ fn read_waiting_for_a_quorum_counts_its_value_in_the_read_memory_usage_until_it_
     assert!(nodes.read_budget.bytes() >= 100_000);
     nodes.pass_time(200);
     assert_eq!(nodes.read_budget.bytes(), 0, "it was given up");
+}
+
+#[test]
+fn read_repeats_a_lost_query_before_its_timeout() {
+    let mut three = nodes_with_a_value();
+    three.up(&[0, 1]);
+    let _lost = three.handle(0, Event::Client(RequestId(77), read()));
+    assert!(has_value(&three.answers_to(|three| three.pass_time(7))));
 }

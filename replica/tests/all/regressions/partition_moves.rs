@@ -529,12 +529,11 @@ fn strict_quorum_read_does_not_count_an_old_owner_even_if_the_coordinator_missed
     let mut read = request("k", Write::RemoveKey);
     read.operation = Operation::Read(Read::All);
     read.quorum = Quorum::strict(2);
-    machines[1].handle(Event::Peer(node(99), Message::Forward(Ticket(7), read.clone())));
+    machines[1].handle(Event::Peer(node(99), Message::Forward(Ticket(7), read)));
     let only_these_two = |it: &InFlight<'_>| it.is_member_list() || (it.is_core() && it.from + it.to != 3);
     pass_time(&mut machines, 4, &only_these_two);
     assert!(!machines[1].has_answered, "one of three by its picture, and one that is none");
-    machines[1].handle(Event::Peer(node(99), Message::Forward(Ticket(8), read)));
-    exchange(&mut machines, &|it| !it.is_core());
+    pass_time(&mut machines, 4, &|it| !it.is_core());
     assert!(machines[1].has_answered, "the first is an owner by any picture");
 }
 

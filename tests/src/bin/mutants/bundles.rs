@@ -11,13 +11,6 @@ pub(super) const RULES: &[Mutant] = &[
         args: THREE,
     },
     Mutant {
-        name: "any digest matches",
-        file: "replica/src/core/bundles/receive.rs",
-        guard: "let may_send_digest =",
-        replacement: "let digest = own_digest; let may_send_digest =",
-        args: NODES,
-    },
-    Mutant {
         name: "a reply in a bundle does not wait for its flush",
         file: "replica/src/core/bundles/replies.rs",
         guard: "WaitFor::Promised(self.last_batch_of(partition))",

@@ -97,9 +97,9 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a copy is read during a step",
-        file: "replica/src/core/coordinate/session.rs",
-        guard: "=> !is_monitoring",
-        replacement: "=> is_monitoring",
+        file: "replica/src/core/coordinate/pipeline/start.rs",
+        guard: "&& !is_monitoring",
+        replacement: "&& is_monitoring",
         args: NODES,
     },
     Mutant {
@@ -202,9 +202,9 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a read does not wait for its pull",
-        file: "replica/src/core/coordinate/lagging.rs",
-        guard: "now_ms < *wait_until_ms",
-        replacement: "now_ms < *wait_until_ms && false",
+        file: "replica/src/core/coordinate/read/barrier.rs",
+        guard: "if can_catch_up && turn",
+        replacement: "if false && turn",
         args: NODES,
     },
     Mutant {

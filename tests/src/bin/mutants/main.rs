@@ -5,6 +5,7 @@
 
 mod bundles;
 mod causal_order;
+mod pipelines;
 mod routes;
 mod rules;
 mod terms;
@@ -156,7 +157,7 @@ const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "a session is answered with less than it has seen",
-        file: "replica/src/core/coordinate/session.rs",
+        file: "replica/src/core/coordinate/pipeline/start.rs",
         guard: "!local.clock().has_all_of(session) || !self.can_be_read(request.partition)",
         replacement: "false",
         args: &[],
@@ -395,7 +396,9 @@ const MUTANTS: &[Mutant] = &[
 ];
 
 fn all() -> impl Iterator<Item = &'static Mutant> {
-    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, routes::RULES, terms::RULES].into_iter().flatten()
+    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, pipelines::RULES, routes::RULES, terms::RULES]
+        .into_iter()
+        .flatten()
 }
 
 fn main() -> ExitCode {

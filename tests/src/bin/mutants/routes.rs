@@ -21,9 +21,9 @@ const SHORT_WRITE: Mutant = Mutant {
 };
 const SHORT_READ: Mutant = Mutant {
     name: "route: the brief of a read has an empty value",
-    file: "replica/src/core/coordinate/fast/read.rs",
-    guard: "Brief { kind, bytes,",
-    replacement: "Brief { kind, bytes: bytes.map(|_| Vec::new()),",
+    file: "replica/src/core/coordinate/read.rs",
+    guard: "Brief::of_value(kind, bytes,",
+    replacement: "Brief::of_value(kind, bytes.map(|_| Vec::new()),",
     args: GUARANTEES,
 };
 const BUNDLE: Mutant = Mutant {

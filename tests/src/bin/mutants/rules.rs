@@ -105,7 +105,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a stand-in answers with its part",
-        file: "replica/src/core/coordinate/read.rs",
+        file: "replica/src/core/coordinate/read/merged.rs",
         guard: "_ => !is_whole(&CellId::value()),",
         replacement: "_ => false,",
         args: GUARANTEES,

@@ -98,9 +98,6 @@ impl Core {
     #[inline]
     fn count_holder(&mut self, turn: &mut TurnState<'_>, owners: &Owners, ticket: Ticket, ack: Option<OwnerAck>) {
         let Some(queued) = self.queue.get_mut(ticket) else { return };
-        if matches!(queued.state, State::Read(_)) {
-            return;
-        }
         if let Some(ack) = ack {
             queued.add_holder(ack.position, ack.level);
         }

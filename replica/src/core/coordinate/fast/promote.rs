@@ -1,11 +1,10 @@
 //! Promotes queued requests to ordinary pending ones, which have the rules for timeouts, retries and new views.
 //! A request keeps its ticket, so the replies that are on their way still find it.
 
-use crate::core::bundles::Owners;
 use crate::core::coordinate::fast::Caller;
 use crate::core::coordinate::fast::queue::{Queued, State};
-use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
-use crate::core::{Core, Origin, TICK_MS, TurnState};
+use crate::core::coordinate::{Awaited, PendingRequest, Task};
+use crate::core::{Core, TICK_MS, TurnState};
 use crate::id::PartitionId;
 use crate::message::Ticket;
 use crate::operation::Exposure;
@@ -27,7 +26,7 @@ impl Core {
         }
     }
 
-    /// Promotes all queued requests if any is late. Promoting only that one could change the order of reads.
+    /// Promotes all queued requests if any is late.
     pub(in crate::core) fn promote_if_late(&mut self, turn: &mut TurnState<'_>) {
         let now_ms = turn.now.mono_ms;
         if self.queue.iter().any(|queued| queued.deadline_ms <= now_ms || queued.started_ms + 2 * TICK_MS <= now_ms) {
@@ -41,16 +40,9 @@ impl Core {
         self.bundles.send(turn.out);
     }
 
-    pub(super) fn promote_taken(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, queued: Queued) {
-        let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
-        match queued.state {
-            State::Read(..) => self.promote_read(turn, ticket, owners, queued),
-            _ => self.promote_write(turn, ticket, owners, queued),
-        }
-    }
-
     /// Makes a queued write a pending request, with its deadline and the acknowledgements that it has so far.
-    fn promote_write(&mut self, turn: &TurnState<'_>, ticket: Ticket, owners: Owners, queued: Queued) {
+    fn promote_taken(&mut self, turn: &TurnState<'_>, ticket: Ticket, queued: Queued) {
+        let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
         let Queued { caller, partition, deadline_ms, needed, owners: held, on_disk, state, .. } = queued;
         let receipt = self.receipt_of(&owners, held, on_disk);
         let node = |position| self.bundles.node(owners.member(position));
@@ -64,7 +56,6 @@ impl Core {
                 let written = outcome.into_written(Some(dots), Receipt::default());
                 (Awaited::Write(Box::new(written)), reservation, down)
             }
-            State::Read(_) => return,
         };
         let pending = self.task_of(caller, partition, needed, 0).into_pending(turn, awaited);
         self.pending_requests
@@ -73,10 +64,6 @@ impl Core {
 
     /// Returns the task of a request that leaves the fast path.
     pub(super) fn task_of(&self, caller: Caller, partition: PartitionId, needed: u8, timeout_ms: u64) -> Task {
-        let forwarder = match caller {
-            Caller::CountsAcks(Origin::Node(node, ..)) => Some((node, ForwarderRole::CountsAcks)),
-            _ => None,
-        };
         Task {
             origin: caller.origin(),
             partition,
@@ -84,9 +71,8 @@ impl Core {
             timeout_ms,
             has_session: false,
             is_in_term: false,
-            compares_states: false,
             exposure: Exposure::Events,
-            forwarder,
+            forwarder_counts_acks: matches!(caller, Caller::CountsAcks(_)),
             placement_digest: self.view.as_ref().map_or(0, |view| view.placement),
         }
     }

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::core::Origin;
 use crate::core::coordinate::fast::Caller;
-use crate::core::coordinate::fast::read::CheckedRead;
 use crate::core::read_budget::Reservation;
 use crate::id::{Dot, PartitionId};
 use crate::message::Ticket;
@@ -23,7 +23,7 @@ pub(super) struct Queued {
     pub(super) deadline_ms: u64,
     /// The number of owners that its quorum needs.
     pub(super) needed: u8,
-    /// One bit for each owner that holds a write, or that a read waits for.
+    /// One bit for each owner that holds a write.
     pub(super) owners: u16,
     /// One bit for each owner that has a write on disk.
     pub(super) on_disk: u16,
@@ -36,7 +36,6 @@ pub(super) enum State {
     Forwarded(Box<Request>),
     /// A write with its first dot and last counter.
     Written(Outcome, (Dot, u64), Option<Reservation>),
-    Read(CheckedRead),
 }
 
 #[derive(Debug, Default)]
@@ -120,13 +119,9 @@ impl Queue {
         self.slots.iter().flatten()
     }
 
-    /// Returns whether a write to the partition waits for its coordinator's outcome. O(queued requests).
-    pub(in crate::core) fn has_forwarded_write(&self, partition: PartitionId) -> bool {
-        self.iter().any(|queued| queued.partition == partition && matches!(queued.state, State::Forwarded(_)))
-    }
-
-    /// Returns whether this is a read that other owners could answer too.
-    pub(in crate::core) fn can_hedge(&self, ticket: Ticket) -> bool {
-        self.get(ticket).is_some_and(|queued| matches!(queued.state, State::Read(_)))
+    /// Iterates over the senders of the partition's writes that wait for their coordinator's outcome. O(queued requests).
+    pub(in crate::core) fn forwarded_writes(&self, partition: PartitionId) -> impl Iterator<Item = Origin> {
+        let writes = self.iter().filter(move |it| it.partition == partition && matches!(it.state, State::Forwarded(_)));
+        writes.map(|queued| queued.caller.origin())
     }
 }

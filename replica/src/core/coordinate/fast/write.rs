@@ -193,7 +193,7 @@ impl Core {
         self.last_write_forwarded[usize::from(partition.number())] = ticket;
         let coordinator = plan.owners.member(plan.owners.coordinator());
         self.bundles.add(coordinator, partition, |bundle, delta| {
-            bundle.add_request(ticket, &request, None, &mut delta.actors);
+            bundle.add_write(ticket, &request, &mut delta.actors);
         });
         self.bundles.send_if_full(turn.out);
 

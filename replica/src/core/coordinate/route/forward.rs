@@ -1,43 +1,63 @@
 //! Forwarding: sends a request to the node that routing has chosen, and relays the answer.
 
-use crate::core::coordinate::read::reads_any_key;
+use crate::context::Context;
 use crate::core::coordinate::route::{slack_ms, with_time_left};
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
+use crate::core::coordinate::{Awaited, Caller, PendingRequest, Task};
 use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
-use crate::quorum::{Part, QuorumCounts};
+use crate::quorum::QuorumCounts;
 
 /// The way by which a request reaches its coordinator.
 #[derive(Clone, Copy)]
-pub(super) enum Hop {
+pub(in crate::core::coordinate) enum Hop {
     Direct,
     /// Through a third node. This node takes no part in the quorum, as it has no link to the coordinator.
     Detour,
 }
 
 impl Core {
-    /// Sends a request to another node, and returns the ticket under which it waits here.
+    /// Sends a request to another node.
     pub(in crate::core::coordinate) fn forward(
         &mut self,
         turn: &mut TurnState<'_>,
         origin: Origin,
         to: NodeId,
         request: Request,
-    ) -> Ticket {
-        self.forward_as(turn, origin, to, request, Hop::Direct)
+    ) {
+        let ticket = self.new_ticket();
+        self.forward_as(turn, origin, ticket, to, request, Hop::Direct);
     }
 
-    /// As [`Core::forward`], by either kind of hop.
-    pub(super) fn forward_as(
+    /// As [`Core::forward`], by either kind of hop. A read may be hedged later.
+    pub(in crate::core::coordinate) fn forward_for_client(
         &mut self,
         turn: &mut TurnState<'_>,
         origin: Origin,
         to: NodeId,
+        request: Request,
+        hop: Hop,
+    ) {
+        let ticket = self.new_ticket();
+        let route = request.route();
+        let is_to_coordinator = self.view.as_ref().is_some_and(|view| view.first_hop(route) == Some(to));
+        let is_direct_read = matches!((&request.operation, hop), (Operation::Read(_), Hop::Direct));
+        if is_direct_read && is_to_coordinator && self.can_replace(to, route) {
+            self.hedges.start(route.partition, ticket, turn.now.mono_ms);
+        }
+        self.forward_as(turn, origin, ticket, to, request, hop);
+    }
+
+    fn forward_as(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        origin: Origin,
+        ticket: Ticket,
+        to: NodeId,
         mut request: Request,
         hop: Hop,
-    ) -> Ticket {
+    ) {
         // The coordinator times out first and names the silent nodes, unless this node counts the acknowledgements.
         let timeout_ms = self.timeout_ms(&request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
@@ -46,7 +66,7 @@ impl Core {
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
 
-        // An owner takes part in the quorum: it counts the acknowledgements of a write, or sends its digest with a read.
+        // An owner takes part in the quorum: it counts the acknowledgements of a write, or sends its clock with a read.
         let is_detour = matches!(hop, Hop::Detour);
         let counted = if is_read || is_detour { None } else { self.forwarder_quorum(&request) };
         let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
@@ -60,23 +80,20 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session: false,
-            compares_states: false,
             is_in_term: false,
             exposure: request.tells,
-            forwarder: None,
+            forwarder_counts_acks: false,
             placement_digest,
         };
-        let ticket = self.new_ticket();
         if !is_read {
             self.last_write_forwarded[usize::from(partition.number())] = ticket;
         }
-        let own = if is_detour { None } else { self.own_digest(turn, &request) };
-        // The reply will be about as large.
-        let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
+        let clock = if is_detour { None } else { self.clock_for_read(&request) };
+        let reservation = self.reserve_for_result(turn, &request);
         self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
 
-        let message = match own {
-            Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
+        let message = match clock {
+            Some(clock) => Message::ForwardWithClock(ticket, request, clock),
             None if is_detour => Message::Detour(ticket, request),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
             None => Message::Forward(ticket, request),
@@ -84,7 +101,6 @@ impl Core {
         // This request must not overtake earlier ones that still wait in a bundle.
         self.bundles.send_before(partition, turn.out);
         turn.out.push(Action::Send(to, message));
-        ticket
     }
 
     /// Returns the state of a request that is forwarded, with a copy of it if it may be retried.
@@ -101,19 +117,14 @@ impl Core {
             RetryPolicy::IfEnded => (None, copy()),
             RetryPolicy::IfGone => (copy(), None),
         };
-        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None, local_result: None }
+        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None }
     }
 
-    /// Returns the digest and size of the local result of a read, if this node counts towards the quorum.
-    fn own_digest(&mut self, turn: &mut TurnState<'_>, request: &Request) -> Option<(u64, usize)> {
-        let Operation::Read(read) = &request.operation else { return None };
+    /// Returns this node's clock, if it counts towards the quorum of a read.
+    fn clock_for_read(&self, request: &Request) -> Option<Box<Context>> {
         let partition = request.partition;
-        let owns = self.role_of(self.me.node, partition) == Part::Owner;
-        let counts = owns && self.can_be_read_now(partition) && self.unflushed_batch_of(partition).is_none();
-        if !counts || reads_any_key(&request.key, read) {
-            return None;
-        }
-        self.transact_or_warn(turn, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
+        let counts = request.is_quorum_read() && self.is_readable_owner(partition) && !self.is_in_step(partition);
+        self.session_clock(partition, counts)
     }
 
     /// Handles the answer to a request that this node has forwarded.
@@ -129,16 +140,34 @@ impl Core {
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);
         }
-        // A read that was refused can go to the next owner.
         let route = pending.route();
+        let origin = pending.origin;
+        let mut answer = answer.restore_from_wire(by);
+        let Awaited::Forwarded { to, read: Some(request), .. } = pending.awaited else {
+            return turn.out.push(origin.relay(by, answer));
+        };
+        // A read that was refused can go to the next owner. It keeps its ticket, and so its place in its pipeline.
         if matches!(answer, Answer::Failed(Failure::NotAnOwner))
-            && let Awaited::Forwarded { to, read: Some(request), .. } = pending.awaited
+            && !self.is_overtaken(ticket, &request)
             && let Some(next) = self.next_owner_anywhere(route, to)
         {
             let request = with_time_left(turn, *request, pending.deadline_ms);
-            self.forward(turn, pending.origin, next, request);
-        } else {
-            turn.out.push(pending.origin.relay(by, answer.restore_from_wire(by)));
+            return self.forward_as(turn, origin, ticket, next, request, Hop::Direct);
         }
+        if let (Origin::Client(_), Answer::Found(found)) = (origin, &mut answer) {
+            if let Some(clock) = &found.seen
+                && !self.accept_shown(route, to, clock)
+                && !self.is_overtaken(ticket, &request)
+            {
+                let request = Box::new(with_time_left(turn, *request, pending.deadline_ms));
+                let again = self.unstarted(turn, Caller::Answer(origin), request);
+                self.requeue(again, ticket);
+                return self.take_back_later_reads(turn, route.partition, ticket);
+            }
+            if request.session.is_none() {
+                found.seen = None;
+            }
+        }
+        turn.out.push(origin.relay(by, answer));
     }
 }

@@ -124,7 +124,7 @@ impl Core {
     }
 
     /// Pulls the events of the ballots that have waited for a tick.
-    pub(super) fn watch_ballots(&mut self, turn: &mut TurnState<'_>) {
+    pub(in crate::core::coordinate) fn watch_ballots(&mut self, turn: &mut TurnState<'_>) {
         for route in self.terms.voter.ballots.keys().copied().collect::<Vec<_>>() {
             self.decide_ballots(turn, route);
             let Some(oldest) = self.terms.voter.ballots.get(&route).and_then(|ballots| ballots.first()) else {

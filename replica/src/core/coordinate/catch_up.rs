@@ -1,0 +1,42 @@
+//! Fetches the events that a request waits for: those of its session, its read quorum or its term.
+
+use crate::context::Context;
+use crate::core::{Core, TICK_MS, TurnState};
+use crate::id::{NodeId, PartitionId};
+
+/// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
+const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
+
+impl Core {
+    /// Asks all reachable holders for their clocks, which starts a pull from any that is ahead.
+    pub(super) fn request_peer_clocks(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        let Some(view) = self.view.clone().filter(|_| !self.is_in_step(partition)) else { return };
+        if let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.is_far_behind()) {
+            // The node that was asked before may have failed.
+            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
+        }
+        let me = self.me.node;
+        for node in self.candidates(partition.into()).into_iter().filter(|node| *node != me) {
+            self.send_clock(turn, &view, partition, node, true);
+        }
+    }
+
+    /// Pulls from a node unless this copy has all of its clock, or is pulling already.
+    pub(super) fn pull_if_lacking(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        from: NodeId,
+        clock: &Context,
+    ) {
+        let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.clock().has_all_of(clock)) else {
+            return;
+        };
+        if !local.is_far_behind() {
+            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
+        }
+        if local.can_pull() && local.cluster.is_replica {
+            self.pull(turn, partition, from);
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Starts the first requests of a pipeline. [`Core::decide_next`] has every reason why one waits.
+
+use crate::core::coordinate::pipeline::{Pipeline, RESULT_BYTES_PER_EVENT, Source, Unstarted};
+use crate::core::coordinate::read::{CoordinatorClock, Passage};
+use crate::core::coordinate::route::{Hop, NextHop, slack_ms};
+use crate::core::coordinate::{Awaited, Task};
+use crate::core::{Core, Origin, TICK_MS, TurnState};
+use crate::id::NodeId;
+use crate::layout::View;
+use crate::message::Ticket;
+use crate::operation::{Failure, Operation, Request};
+
+/// The next step of a request.
+enum Decision {
+    /// It waits, and so do all behind it.
+    Wait,
+    /// It waits, but others may pass it.
+    Skip,
+    Execute(Task),
+    /// It reads this node's copy, which has all that the coordinator had at this wall-clock time.
+    ReadCopy(Task, u64),
+    /// It merges the states of its key, because this node's copy lacks writes.
+    Merge(Task),
+    Forward(NodeId, Hop),
+    Fail(Failure),
+    /// This node cannot execute it, but another owner may.
+    FailOrForward(Failure),
+}
+
+/// Returns whether a request is answered even during a step. A step can take long, and operators must see the node meanwhile.
+fn is_monitoring(request: &Request) -> bool {
+    matches!(
+        request.operation,
+        Operation::Weigh | Operation::Explain | Operation::ExplainStored | Operation::Census { with_ttls: true }
+    ) && !request.is_listing()
+}
+
+impl Core {
+    /// Starts requests from the front of a pipeline, up to the first that has to wait.
+    pub(super) fn advance(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline) {
+        while pipeline.reads_in_flight.pop_front_if(|read| !self.pending_requests.contains_key(read)).is_some() {}
+        if pipeline.reads_in_flight.is_empty() {
+            pipeline.later_writes.clear();
+        }
+        let Some(view) = self.view.clone() else { return };
+        let mut index = 0;
+        while index < pipeline.unstarted.len() && self.pipelines.result_bytes <= RESULT_BYTES_PER_EVENT {
+            let asked_before = pipeline.unstarted[index].barrier.asked_count();
+            match self.decide_next(turn, &view, pipeline, index) {
+                Decision::Skip => index += 1,
+                Decision::Wait if pipeline.source == Source::Reports => index += 1,
+                Decision::Wait => {
+                    // If this read could not ask for clocks on arrival, neither could those behind it.
+                    if pipeline.unstarted[index].barrier.asked_count() != asked_before {
+                        for later in index + 1..pipeline.unstarted.len() {
+                            self.prepare_read(turn, pipeline, later);
+                        }
+                    }
+                    return;
+                }
+                decision => {
+                    let next = pipeline.unstarted.remove(index).expect("the index is in range");
+                    self.start(turn, pipeline, next, decision);
+                }
+            }
+        }
+    }
+
+    /// Decides what the request at this index does now, and asks other nodes for what it has to wait for.
+    #[inline]
+    fn decide_next(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        view: &View,
+        pipeline: &mut Pipeline,
+        index: usize,
+    ) -> Decision {
+        let next = &mut pipeline.unstarted[index];
+        if self.jobs.is_busy(next.request.partition) || self.awaits_route(view, next.caller.origin(), &next.request) {
+            return Decision::Wait;
+        }
+        let (to, hop) = match self.next_hop(view, next) {
+            NextHop::Here => return self.decide_here(turn, view, pipeline, index),
+            NextHop::Node(to, hop) => (to, hop),
+            NextHop::None(failure) => return Decision::Fail(failure),
+        };
+        if !pipeline.reads_in_flight.is_empty() {
+            // The route changes only when nothing is in flight on it.
+            let is_new_route = pipeline.destination != Some(to);
+            let is_held = matches!(next.request.operation, Operation::Write(_)) && pipeline.released == 0;
+            return if is_new_route || is_held { Decision::Wait } else { Decision::Forward(to, hop) };
+        }
+        if !self.may_read_copy(to, next) {
+            return Decision::Forward(to, hop);
+        }
+        match next.barrier.coordinator_clock(to, pipeline.last_forwarded) {
+            CoordinatorClock::Awaited => Decision::Wait,
+            CoordinatorClock::Covered { wall_ms } => Decision::ReadCopy(self.task_for(view, next), wall_ms),
+            // With requests behind it, waiting for a clock would add a round trip for each.
+            CoordinatorClock::Unasked if pipeline.unstarted.len() == 1 => {
+                self.await_coordinator(turn, pipeline, index, to);
+                Decision::Wait
+            }
+            CoordinatorClock::Unasked | CoordinatorClock::Unusable => Decision::Forward(to, hop),
+        }
+    }
+
+    /// As [`Core::decide_next`], for a request that this node coordinates.
+    #[inline]
+    fn decide_here(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        view: &View,
+        pipeline: &mut Pipeline,
+        index: usize,
+    ) -> Decision {
+        let next = &mut pipeline.unstarted[index];
+        let partition = next.request.partition;
+        let task = self.task_for(view, next);
+        if let Some(failure) = self.refusal(view, task) {
+            return Decision::Fail(failure);
+        }
+        if self.is_in_step(partition) && !is_monitoring(&next.request) {
+            return Decision::Wait;
+        }
+        let round = Some(self.pipelines.round);
+        if self.lacks_session(&next.request) {
+            if std::mem::replace(&mut next.asked_in_round, round) != round && index == 0 {
+                self.request_peer_clocks(turn, partition);
+            }
+            // A session's clock only grows, so its later requests are skipped too. Those of other sessions pass.
+            return Decision::Skip;
+        }
+        // Check before executing, so that a write which cannot reach its quorum has no effect.
+        if !next.barrier.has_reports()
+            && let Some(failure) = self.unreachable_quorum(view, task, &next.request)
+        {
+            return Decision::Fail(failure);
+        }
+
+        let has_reads_in_flight = !pipeline.reads_in_flight.is_empty();
+        if next.request.is_quorum_read() {
+            return match self.try_pass_barrier(turn, view, task, next) {
+                Passage::Passed if !has_reads_in_flight => Decision::Execute(task),
+                Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.me.node) => {
+                    Decision::Merge(task)
+                }
+                Passage::Passed | Passage::Merge | Passage::Waiting => Decision::Wait,
+                Passage::Impossible => Decision::Fail(self.failure_of_barrier(task, &next.barrier)),
+                Passage::NeedsWholeCopy => Decision::FailOrForward(Failure::NotAnOwner),
+            };
+        }
+        if has_reads_in_flight {
+            return Decision::Wait;
+        }
+        if task.is_in_term {
+            if !self.is_readable_owner(partition) {
+                return Decision::FailOrForward(self.no_quorum(partition, task.required_quorum, Vec::new(), false));
+            }
+            if std::mem::replace(&mut next.asked_in_round, round) != round {
+                self.prepare_term(turn, task.route());
+            }
+            if !self.has_promises(task.route(), task.required_quorum) {
+                return Decision::Wait;
+            }
+        }
+        Decision::Execute(task)
+    }
+
+    /// Returns whether a request's session has seen events that are missing here. Waiting for them gives all four guarantees of
+    /// "Session Guarantees for Weakly Consistent Replicated Data" (Terry et al. 1994).
+    #[inline]
+    pub(in crate::core::coordinate) fn lacks_session(&self, request: &Request) -> bool {
+        let (Some(session), Some(local)) = (&request.session, self.partitions.get(request.partition)) else {
+            return false;
+        };
+        // The clock that a session gets must cover all that it is shown, so the copy must be whole too.
+        request.is_keyed() && (!local.clock().has_all_of(session) || !self.can_be_read(request.partition))
+    }
+
+    /// Asks for the clocks that a read behind other requests will need, so that they all share one round trip.
+    pub(super) fn prepare_read(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline, index: usize) {
+        if !pipeline.unstarted[index].request.is_quorum_read() {
+            return;
+        }
+        let Some(view) = self.view.clone() else { return };
+        match self.next_hop(&view, &mut pipeline.unstarted[index]) {
+            NextHop::Here => {
+                let read = &mut pipeline.unstarted[index];
+                if self.is_readable_owner(read.request.partition) {
+                    self.ask_quorum(turn, &view, self.task_for(&view, read), &mut read.barrier);
+                }
+            }
+            NextHop::Node(to, _) => {
+                let clock_of =
+                    |index: usize| pipeline.unstarted[index].barrier.coordinator_clock(to, pipeline.last_forwarded);
+                // The coordinator's clock must follow every earlier request, so none of those may have to be forwarded.
+                let follows_copy_read =
+                    matches!(clock_of(index - 1), CoordinatorClock::Awaited | CoordinatorClock::Covered { .. });
+                if follows_copy_read
+                    && clock_of(index) == CoordinatorClock::Unasked
+                    && self.may_read_copy(to, &pipeline.unstarted[index])
+                {
+                    self.await_coordinator(turn, pipeline, index, to);
+                }
+            }
+            NextHop::None(_) => {}
+        }
+    }
+
+    #[inline]
+    fn await_coordinator(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline, index: usize, to: NodeId) {
+        let read = &mut pipeline.unstarted[index];
+        // It gets as much time as a read that is forwarded.
+        read.deadline_ms = read.deadline_ms.saturating_add(slack_ms(self.timeout_ms(&read.request)));
+        self.ask_coordinator(turn, to, read, pipeline.last_forwarded);
+        pipeline.destination = Some(to);
+    }
+
+    /// Carries out a decision.
+    #[inline]
+    fn start(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline, next: Unstarted, decision: Decision) {
+        let Unstarted { caller, mut request, arrived_ms, deadline_ms, barrier, .. } = next;
+        // A shorter wait is within the slack that a sender allows.
+        if turn.now.mono_ms > arrived_ms + TICK_MS {
+            let left_ms = deadline_ms.saturating_sub(turn.now.mono_ms).min(self.timeout_ms(&request));
+            request.timeout_ms = u32::try_from(left_ms).ok();
+        }
+        let timeout_ms = self.timeout_ms(&request);
+        let origin = caller.origin();
+        let is_read = matches!(request.operation, Operation::Read(_));
+        let last_ticket = Ticket(self.next_ticket);
+        pipeline.released = pipeline.released.saturating_sub(1);
+        if matches!(request.operation, Operation::Write(_)) && pipeline.reads_in_flight.is_empty() {
+            pipeline.released = pipeline.unstarted.len();
+        } else if !is_read {
+            pipeline.note_later_write(Ticket(last_ticket.0 + 1), &request);
+        }
+
+        match decision {
+            Decision::Execute(task) if is_read => {
+                self.execute_read(turn, Task { timeout_ms, ..task }, caller, request, &barrier)
+            }
+            Decision::Execute(task) => {
+                if let Some(request) = self.try_fast(turn, caller, request) {
+                    self.execute(turn, Task { timeout_ms, ..task }, *request);
+                }
+            }
+            Decision::ReadCopy(task, wall_ms) => {
+                // The coordinator's time decides what has expired.
+                let own_wall_ms = std::mem::replace(&mut turn.now.wall_ms, wall_ms);
+                self.execute_read(turn, task, caller, request, &barrier);
+                turn.now.wall_ms = own_wall_ms;
+            }
+            Decision::Merge(task) => self.read_or_fail(turn, Task { timeout_ms, ..task }, *request, None, None),
+            Decision::Forward(to, hop) => {
+                if matches!(origin, Origin::Node(..)) {
+                    // The shrinking timeout ends a loop between two nodes that rank the owners differently.
+                    request.timeout_ms = u32::try_from(timeout_ms * 3 / 4).ok();
+                    self.forward(turn, origin, to, *request);
+                } else if let Some(request) = self.try_fast(turn, caller, request) {
+                    self.forward_for_client(turn, origin, to, *request, hop);
+                }
+                pipeline.last_forwarded = Ticket(self.next_ticket);
+            }
+            Decision::Fail(failure) => turn.out.push(origin.fail(failure)),
+            Decision::FailOrForward(failure) => self.fail_or_forward(turn, origin, *request, failure),
+            Decision::Wait | Decision::Skip => unreachable!("a request that waits stays in its pipeline"),
+        }
+
+        // Any read may have been left to another node, as after a damaged record.
+        if is_read
+            && self.next_ticket > last_ticket.0
+            && let Some((&ticket, pending)) = self.pending_requests.last_key_value()
+            && ticket > last_ticket
+        {
+            pipeline.reads_in_flight.push_back(ticket);
+            pipeline.destination = match pending.awaited {
+                Awaited::Forwarded { to, .. } => Some(to),
+                _ => Some(self.me.node),
+            };
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The deadlines of the requests that wait in pipelines.
+
+use crate::core::coordinate::pipeline::{Pipeline, Unstarted};
+use crate::core::{Core, Origin, TurnState};
+use crate::id::PartitionId;
+use crate::layout::View;
+use crate::operation::Failure;
+
+impl Core {
+    /// Fails the requests that have timed out, and lets the others try again. Each tick and each new view does this.
+    pub(in crate::core) fn begin_pipeline_round(&mut self, turn: &mut TurnState<'_>) {
+        self.watch_ballots(turn);
+        self.watch_write_backs(turn);
+        self.pipelines.round += 1;
+        let Some(view) = self.view.clone() else { return };
+        if self.pipelines.is_empty() {
+            return;
+        }
+        for partition in PartitionId::all() {
+            if self.pipelines.of(partition).is_empty() {
+                continue;
+            }
+            let mut all = self.pipelines.take(partition);
+            for pipeline in &mut all {
+                self.extend_deadlines(turn, &view, partition, pipeline);
+                pipeline.unstarted.retain(|waiting| {
+                    let is_in_time = waiting.deadline_ms > turn.now.mono_ms;
+                    if !is_in_time {
+                        turn.out.push(waiting.caller.origin().fail(self.failure_of_timeout(&view, waiting)));
+                    }
+                    is_in_time
+                });
+                pipeline.released = pipeline.released.min(pipeline.unstarted.len());
+            }
+            self.pipelines.put_back(partition, all);
+            self.pipelines.wake(partition);
+        }
+    }
+
+    /// Gives the requests of local clients more time where they need it. A node that has forwarded a request keeps its own deadline.
+    fn extend_deadlines(&self, turn: &TurnState<'_>, view: &View, partition: PartitionId, pipeline: &mut Pipeline) {
+        // A step and a job end by themselves, so their time does not count.
+        let is_paused = self.is_in_step(partition) || self.jobs.is_busy(partition);
+        let has_lost_coordinator = pipeline.destination.take_if(|node| !view.alive.contains(node)).is_some();
+        for waiting in &mut pipeline.unstarted {
+            if !matches!(waiting.caller.origin(), Origin::Client(_)) {
+                continue;
+            }
+            let timeout_ms = self.timeout_ms(&waiting.request);
+            if is_paused {
+                waiting.deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms.max(1));
+            } else if has_lost_coordinator && timeout_ms == self.settings.timeout_ms {
+                waiting.deadline_ms = waiting.deadline_ms.max(turn.now.mono_ms.saturating_add(self.retry_timeout_ms()));
+            }
+        }
+    }
+
+    /// Returns the failure that names what a request has waited for.
+    fn failure_of_timeout(&self, view: &View, waiting: &Unstarted) -> Failure {
+        let request = &waiting.request;
+        let task = self.task_for(view, waiting);
+        let has_waited_here = waiting.asked_in_round.is_some();
+        if has_waited_here
+            && self.lacks_session(request)
+            && let (Some(session), Some(clock)) = (&request.session, self.clock(request.partition))
+        {
+            Failure::Behind { missing: clock.lacking(session).events() }
+        } else if task.is_in_term {
+            self.failure_without_term(task)
+        } else if waiting.barrier.asked_count() > 0 {
+            self.failure_of_barrier(task, &waiting.barrier)
+        } else {
+            self.no_quorum(request.partition, task.required_quorum, Vec::new(), false)
+        }
+    }
+}
