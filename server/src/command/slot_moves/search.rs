@@ -16,6 +16,9 @@ use crate::node::Node;
 /// The number of partitions that are searched at once, and of transfers. Those of a gather all go to one worker, which also serves clients.
 const SEARCHES_AT_ONCE: usize = 8;
 const TRANSFERS_AT_ONCE: usize = 8;
+/// The search of a partition with few events costs only round trips, so many run at once.
+const SMALL_SEARCHES_AT_ONCE: usize = 256;
+const SMALL_SEARCH_EVENTS: u64 = 32;
 /// The most keys of a transfer, and the number of small transfers that a full one counts as.
 const TRANSFER_KEYS: usize = 128;
 const FULL_WEIGHT: usize = 2;
@@ -35,6 +38,7 @@ pub(crate) async fn for_each<I, F: Future<Output = Result<(), Failed>>>(
 
 pub(crate) struct Searcher<'n> {
     mover: Mover<'n, &'n Node>,
+    large_searches: Semaphore,
     transfers: Semaphore,
     /// The number of keys whose transfer has begun.
     keys: AtomicUsize,
@@ -42,7 +46,12 @@ pub(crate) struct Searcher<'n> {
 
 impl<'n> Searcher<'n> {
     pub(crate) fn new(node: &'n Node) -> Self {
-        Self { mover: Mover::new(node, node), transfers: Semaphore::new(TRANSFERS_AT_ONCE), keys: AtomicUsize::new(0) }
+        Self {
+            mover: Mover::new(node, node),
+            large_searches: Semaphore::new(SEARCHES_AT_ONCE),
+            transfers: Semaphore::new(TRANSFERS_AT_ONCE),
+            keys: AtomicUsize::new(0),
+        }
     }
 
     /// Brings home all keys that former rules have put elsewhere.
@@ -59,9 +68,9 @@ impl<'n> Searcher<'n> {
         let search = async |partition| {
             self.search(partition).await?;
             node.slot_moves.progress(period.rules, |progress| progress.partitions += 1);
-            Ok(())
+            Ok::<(), Failed>(())
         };
-        for_each(sources, &search).await?;
+        stream::iter(sources).map(Ok).try_for_each_concurrent(SMALL_SEARCHES_AT_ONCE, &search).await?;
 
         // Keys are listed and counted from one copy, and the copies of a node that has missed the move lack them.
         if node.slots.known().has_returning_node() {
@@ -79,6 +88,7 @@ impl<'n> Searcher<'n> {
     /// Brings home the strays that any reachable replica of a partition has.
     pub(crate) async fn search(&self, source: PartitionId) -> Result<(), Failed> {
         let events = self.mover.events(source).await?;
+        let _permit = if events.len() > SMALL_SEARCH_EVENTS { Some(self.large_searches.acquire().await) } else { None };
         let mut by_target = BTreeMap::<PartitionId, Vec<ByteString>>::new();
         let mut bytes = 0;
         let mut after = None;
