@@ -8,7 +8,7 @@
 //! | Modules | Purpose |
 //! |---|---|
 //! | `dispatch` | Checks a command and starts its handler |
-//! | `holding` | Finds the commands that wait for a slot move |
+//! | `holding`, `prefetch` | Finds the commands that wait for a slot move, or for another node's script or cursor |
 //! | `table` | Lists all commands |
 //! | `dot` | The `DOT.*` commands |
 //! | `admin` | Connection, pub/sub and server commands |
@@ -42,6 +42,7 @@ pub(crate) mod limits;
 pub mod map_reduce;
 mod monitoring;
 mod one_state;
+pub(crate) mod prefetch;
 pub mod procedures;
 mod reach;
 pub(crate) mod requests;

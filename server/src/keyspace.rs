@@ -9,6 +9,7 @@ pub(crate) mod feeds;
 pub mod functions;
 pub mod geo;
 pub mod merge_report;
+pub(crate) mod pinned_scripts;
 pub mod quorums;
 pub(crate) mod rdb;
 pub mod scripts;

@@ -15,12 +15,14 @@ pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod notify;
 pub(crate) mod publish;
+pub(crate) mod queries;
 pub(crate) mod quotas;
 pub(crate) mod ready;
 pub(crate) mod rooms;
 pub(crate) mod shards;
 pub(crate) mod slot_moves;
 pub(crate) mod snapshots;
+pub(crate) mod splits;
 pub(crate) mod tasks;
 pub(crate) mod threads;
 pub(crate) mod worker_clock;
@@ -55,6 +57,7 @@ use crate::keyspace::cursors::Cursors;
 use crate::keyspace::document::{Documents, OpenDocument};
 use crate::keyspace::functions::Functions;
 use crate::keyspace::merge_report;
+use crate::keyspace::pinned_scripts::PinnedScripts;
 use crate::keyspace::scripts::Scripts;
 use crate::keyspace::slots::Slots;
 use crate::keyspace::stream::LastGiven;
@@ -66,6 +69,8 @@ use crate::node::drain::Drain;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
+use crate::node::queries::Queries;
+use crate::node::splits::Splits;
 use crate::peer::clock::Clock;
 use crate::peer::{PeerFrame, Peers};
 use crate::storage::compaction::LiveBytes;
@@ -162,6 +167,9 @@ pub struct Node {
     /// Consumer groups that are known to have no late entries.
     pub(crate) searches: SearchCache,
     pub(crate) cross_slot: CrossSlotUse,
+    pub(crate) splits: Splits,
+    pub(crate) pinned_scripts: PinnedScripts,
+    pub(crate) queries: Queries,
     pub(crate) slot_moves: slot_moves::SlotMoves,
     /// Set when it coordinates a step of a rename between slots, which leaves records to clean up.
     pub(crate) has_renamed: AtomicBool,

@@ -10,6 +10,7 @@ pub mod fault;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod lane;
+pub(crate) mod queries;
 pub(crate) mod sequence;
 pub(crate) mod transit;
 mod turn;
@@ -235,6 +236,7 @@ impl Peers {
             PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
             PeerFrame::Feed(_) if !link.requests.capabilities().has(Capabilities::FEEDS) => return,
             PeerFrame::Interests(_) if !link.requests.capabilities().has(Capabilities::ONE_SERVER) => return,
+            PeerFrame::Query(_) if !link.requests.capabilities().has(Capabilities::READ_BARRIERS) => return,
             PeerFrame::Usage(_) if !link.requests.capabilities().has(Capabilities::QUOTAS) => return,
             PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,
             _ => encode(frame),

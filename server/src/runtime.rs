@@ -3,7 +3,6 @@
 pub mod connection;
 pub(crate) mod dial;
 pub(crate) mod discover;
-mod held_writes;
 pub(crate) mod listen;
 pub mod outbox;
 mod throttle;

@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "server/src/command",
         &[
             "dispatch",
-            "holding",
+            "holding prefetch",
             "table",
             "dot",
             "admin",

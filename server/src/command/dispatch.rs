@@ -15,6 +15,7 @@ use crate::command::dot::modes;
 use crate::command::execute::execute_resolved;
 use crate::command::limits::check_name;
 use crate::command::monitoring::{self, is_denied_to_monitor};
+use crate::command::prefetch::Prefetch;
 use crate::command::reach::reads_other_slots;
 use crate::command::requests::{
     RequestOptions, call_across, call_resolved, forward_read, read_call, request, stored_names,
@@ -35,8 +36,7 @@ use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
 pub(crate) use properties::{
-    SimpleCommand, keys_of, keys_of_one_request, may_add_data, may_cross_slots, only_partition, simple_command,
-    written_keys,
+    Order, keys_of, may_add_data, may_cross_slots, may_take_more_rounds, order_of, partitions_of,
 };
 pub use properties::{ends_with_client, is_held_up, is_in_turn};
 
@@ -72,6 +72,9 @@ pub(crate) async fn begin_outside_moves(
     session: &mut Session,
     node: &Arc<Node>,
 ) -> (Step, Option<Pass>) {
+    if let Some(prefetch) = Prefetch::of(arguments, session, node) {
+        prefetch.run(Arc::clone(node)).await;
+    }
     loop {
         // The footprint depends on the rules.
         let version = node.slots.version();
@@ -193,6 +196,9 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
             step = one_state::join_step(step, node);
         }
         return authorize::while_allowed(step, arguments, session, node);
+    }
+    if properties::is_read_in_one_call(command, arguments, session, node) {
+        return forward_read(arguments.get(1), arguments, session, node);
     }
     // A call, or a command with at most one key, has no requests to join.
     if matches!(command.handler, Handler::OnCoordinator(_)) || !has_several_keys(command) {

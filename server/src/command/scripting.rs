@@ -20,7 +20,7 @@ mod values;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{ByteString, Keys};
+use replica::{ByteString, Failure, Keys};
 use serde_bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -31,6 +31,9 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
 use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection, on_keys};
 use crate::node::Node;
+use crate::node::queries::Answers;
+use crate::peer::IN_ORDER_BYTES;
+use crate::peer::queries::Query;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
@@ -69,6 +72,11 @@ pub(crate) enum Allowed {
     ReadOnly,
 }
 
+/// A call names a pinned source by this and its SHA-1. No client can send that, because it is not a valid shebang.
+const REFERENCE: &str = "#!pinned ";
+/// A shorter source is not worth pinning.
+const MIN_PINNED_BYTES: usize = 256;
+
 const GROUP: &str = "scripting";
 const KEYS: KeySpec = KeySpec::Scripted;
 const EVAL: &[&str] = &["write", "denyoom", "noscript"];
@@ -78,7 +86,7 @@ pub(super) static COMMANDS: &[Command] = &[
     on_keys("EVAL", -3, EVAL, KEYS, GROUP, "Runs a Lua script on its keys' coordinator.", eval)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Runs a script from this node's cache.", evalsha)
+    on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Runs a cached script.", evalsha)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
     on_keys("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a read-only Lua script.", eval)
@@ -93,7 +101,7 @@ pub(super) static COMMANDS: &[Command] = &[
         &["noscript", ANYWHERE],
         NO_KEYS,
         GROUP,
-        "Manages this node's script cache: LOAD, EXISTS, FLUSH.",
+        "Manages the script cache: LOAD, EXISTS, FLUSH.",
         script,
     )
     .subcommands(subcommands::SCRIPT),
@@ -111,11 +119,21 @@ fn eval(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     call_script(arguments, session, node)
 }
 
-/// Runs it as an `EVAL`, because another node may not have the script cached.
+/// Returns the text that stands for a source in a call, if every node can resolve it.
+fn reference_to(source: &[u8], node: &Node) -> Option<Vec<u8>> {
+    if source.len() < MIN_PINNED_BYTES {
+        return None;
+    }
+    Some([REFERENCE, &node.shared_script_name(source)?].concat().into_bytes())
+}
+
+/// Runs it as an `EVAL` of its source or of a reference, because another node's cache may lose the script at any time.
 fn evalsha(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let Some(source) = node.scripts.named(arguments.get(1)) else { return no_script().into() };
     let name: &[u8] = if arguments.is(0, "EVALSHA") { b"EVAL" } else { b"EVAL_RO" };
-    let words: SmallVec<[&Bytes; 16]> = [name, &source].into_iter().chain(arguments.skip(2)).map(Bytes::new).collect();
+    let reference = if node.is_standalone() { None } else { reference_to(&source, node) };
+    let source = reference.as_deref().unwrap_or(&source);
+    let words: SmallVec<[&Bytes; 16]> = [name, source].into_iter().chain(arguments.skip(2)).map(Bytes::new).collect();
     call_script(&Arguments::from_call(&words), session, node)
 }
 
@@ -125,11 +143,14 @@ fn no_script() -> Reply {
 
 /// Applies a command of a transaction to this node's script cache, in the order of the transaction: the coordinator has
 /// a cache of its own. Gives the reply if that is all the command does.
-pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Option<Reply> {
+pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Arc<Node>) -> Option<Reply> {
     let is_named =
         |command: &[ByteString], names: &[&str]| names.iter().any(|name| Arguments::kept(command).is(0, name));
     if is_named(command, &["SCRIPT"]) && !Arguments::kept(command).is(1, "HELP") {
-        return Some(script_reply(&Arguments::kept(command), node));
+        let arguments = Arguments::kept(command);
+        let reply = script_reply(&arguments, node);
+        drop(tell_peers(&arguments, &reply, node));
+        return Some(reply);
     }
     if is_named(command, &["EVAL", "EVAL_RO"]) {
         if let Err(refused) = shebang::check(&command[1].0) {
@@ -149,22 +170,31 @@ fn inline_source(command: &mut [ByteString], node: &Node) {
         && let Some(source) = node.scripts.named(&script.0)
     {
         *name = ByteString::from(if name.0.len() == 7 { "EVAL" } else { "EVAL_RO" });
-        *script = source.to_vec().into();
+        *script = reference_to(&source, node).unwrap_or_else(|| source.to_vec()).into();
     }
 }
 
-/// Returns the length of the source that is sent with an `EVALSHA` or `FCALL`.
+/// Returns a bound on the length of the source that is sent with an `EVALSHA` or `FCALL`.
 pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
     // A nested `DOT.WITH` is refused, so one level is enough.
     let inner = options::inner(arguments);
     let arguments = inner.as_ref().unwrap_or(arguments);
     let sha_or_name = arguments.get(1);
     let is = |name: &str| arguments.is(0, name);
-    if is("EVALSHA") || is("EVALSHA_RO") {
-        let script = node.scripts.named(sha_or_name);
-        return script.map_or(0, |source| source.len());
+    let bytes = if is("EVALSHA") || is("EVALSHA_RO") {
+        node.scripts.named(sha_or_name).map_or(0, |source| source.len())
+    } else if is("FCALL") || is("FCALL_RO") {
+        functions::library_bytes(sha_or_name, node)
+    } else {
+        0
+    };
+    if bytes < IN_ORDER_BYTES / 2 {
+        return bytes;
     }
-    if is("FCALL") || is("FCALL_RO") { functions::library_bytes(sha_or_name, node) } else { 0 }
+    // For a long one it matters whether a reference takes its place.
+    let mut sent = [arguments.get(0), sha_or_name].map(ByteString::from);
+    inline_source(&mut sent, node);
+    sent[1].0.len()
 }
 
 fn call_script(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -183,7 +213,41 @@ fn call_script(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node
 }
 
 fn script(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    script_reply(arguments, node).into()
+    let reply = script_reply(arguments, node);
+    match tell_peers(arguments, &reply, node) {
+        // The client's next command may go to any of them.
+        Some(answers) if answers.are_expected() => Step::Wait(Box::pin(async move {
+            answers.first_value().await;
+            reply
+        })),
+        _ => reply.into(),
+    }
+}
+
+/// Repeats a successful `SCRIPT LOAD` or `SCRIPT FLUSH` on the other nodes.
+fn tell_peers(arguments: &Arguments<'_>, reply: &Reply, node: &Arc<Node>) -> Option<Answers> {
+    if reply.is_error() || node.is_standalone() {
+        return None;
+    }
+    match arguments.keyword(1).as_str() {
+        "LOAD" => {
+            // This has it pinned in time for its first call.
+            reference_to(arguments.get(2), node);
+            Some(node.query_peers(Query::LoadScript(arguments.get(2).into())))
+        }
+        "FLUSH" => Some(node.query_peers(Query::FlushScripts)),
+        _ => None,
+    }
+}
+
+/// Returns the source that a reference names, or `None` if the text is a source itself.
+fn resolve_reference(text: &[u8], node: &Node) -> Result<Option<Arc<[u8]>>, Refused> {
+    let Some(name) = text.strip_prefix(REFERENCE.as_bytes()) else { return Ok(None) };
+    let Some(source) = node.pinned_scripts.source(name) else {
+        let why = "TRYAGAIN the coordinator has just started, and lacks this script; nothing was changed";
+        return Err(Refused::Abort(Failure::Application(why.into())));
+    };
+    Ok(Some(source))
 }
 
 fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
@@ -220,7 +284,8 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
         node.slot_moves.arrivals.add(node.slots.known().state.period(), &names);
     }
     let limit = Duration::from_millis(node.config.script_ms.get());
-    let source = arguments.get(1);
+    let pinned = resolve_reference(arguments.get(1), node)?;
+    let source = pinned.as_deref().unwrap_or(arguments.get(1));
     let (header, _) = shebang::header(source)?;
     let declares = |flag: &str| shebang::flags(&header).any(|it| it == flag);
     // A script with a shebang has declared whether it writes, and is refused before it starts.

@@ -1,13 +1,13 @@
 //! `MULTI`, `EXEC` and `WATCH`. A transaction within one slot, and any on a single node, runs as one atomic batch on
 //! its coordinator. Its commands that concern the connection or its node run after the batch.
 //!
-//! [`cross_slot`] handles transactions over several slots of a cluster.
+//! In a cluster, the keys of any other are first gathered in one slot. Where they may not be, [`cross_slot`] splits it.
 
 mod cross_slot;
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use replica::{Answer, ByteString, Keys, Namespace, Operation};
@@ -22,6 +22,7 @@ use crate::command::requests::{
     Fallback, OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout, with_term,
 };
 use crate::command::scripting::prepare_for_exec;
+use crate::command::slot_moves::has_nodes_for_move;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
@@ -45,6 +46,13 @@ const MAX_QUEUED_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum number of commands in a transaction.
 const MAX_QUEUED_COMMANDS: usize = 65_536;
 
+/// A transaction with more commands gets as much time as a script.
+const LONG_COMMANDS: usize = 1_024;
+
+/// The values of `cross-slot-transactions`, besides 1 for batches.
+const REFUSE: u64 = 0;
+const GATHER: u64 = 2;
+
 const FLAGS: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue"];
 const FLAGS_IN_TURN: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue", IN_TURN];
 
@@ -56,7 +64,7 @@ pub(super) static COMMANDS: &[Command] = &[
         FLAGS_IN_TURN,
         NO_KEYS,
         "transactions",
-        "Executes the queued commands, atomically on a single node or within a slot.",
+        "Executes the queued commands, atomically wherever a script would be.",
         exec,
     )
     .categories(&["transaction", "slow"]),
@@ -167,7 +175,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         {
             local.push((index, Local::Reply(reply)));
         } else if let Err(refused) = budget.charge(words.iter().map(|word| word.0.len()).sum()) {
-            // A script that is called by name now has its whole source.
+            // A script that is called by name may now have its whole source.
             return refused.into();
         } else {
             database = selected_database(command, &Arguments::kept(&words), node).unwrap_or(database);
@@ -186,7 +194,11 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         session.continuation =
             Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
     }
-    if has_script { with_script_timeout(session.deduct_delay(step), node) } else { step }
+    if has_script || resolved.len() > LONG_COMMANDS {
+        with_script_timeout(session.deduct_delay(step), node)
+    } else {
+        step
+    }
 }
 
 /// A command of a transaction that is not part of its batch.
@@ -253,13 +265,16 @@ fn send(
     let is_cross_slot_call = node.spans_slots() && (is_multi_slot || has_script);
     // `WATCH` guards only its own slot, which rules out a split.
     let can_split = is_multi_slot && !is_cross_slot_call && watched.is_empty() && !has_move;
-    let may_split = node.config.cross_slot.get() > 0;
-    // A script may use any key, so its transaction is split only if the keys cannot be gathered.
-    if can_split && !has_script {
-        if !may_split {
-            return Reply::cross_slot().into();
-        }
-        if let Some(step) = split(&commands, session, node) {
+    let policy = node.config.cross_slot.get();
+    let mut fallback = None;
+    if can_split && policy == REFUSE && !has_script {
+        return Reply::cross_slot().into();
+    } else if can_split && policy != REFUSE {
+        let spread = &need | &node.need_of(&names);
+        // A script may use any key, so its transaction tries to gather under either policy.
+        if (policy == GATHER || has_script) && may_gather(&spread, session, node) {
+            fallback = Some(split_later(commands.clone(), spread, session));
+        } else if let Some(step) = split(&commands, &spread, session, node) {
             return step;
         }
     }
@@ -269,7 +284,7 @@ fn send(
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    if is_cross_slot_call && is_multi_slot && (has_move || has_script || !watched.is_empty()) {
+    if is_cross_slot_call && is_multi_slot && (policy == GATHER || has_move || has_script || !watched.is_empty()) {
         need.iter().for_each(|set| node.note_need(&session.user, set.clone()));
         node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
     } else if is_cross_slot_call && !are_together {
@@ -287,8 +302,6 @@ fn send(
         return reply.into();
     }
     if is_multi_slot || may_restart || (has_script && !node.slots.are_one()) {
-        let fallback =
-            if can_split && may_split && has_script { Some(split_later(commands.clone(), session)) } else { None };
         let user = Arc::clone(&session.user);
         let encode = Box::new(move |watched: &Digests| {
             Call::Transaction { watched: watched.clone(), commands: commands.clone() }.on_behalf_of(&user).encode()
@@ -301,17 +314,31 @@ fn send(
     call_on_stored(|| names.clone(), first, call.to_write(), &RequestOptions::of(session), node)
 }
 
+/// Returns whether a gather of these keys can succeed. Otherwise each transaction would wait for its failure.
+fn may_gather(spread: &Need, session: &Session, node: &Node) -> bool {
+    session.has_connection()
+        && !spread.is_empty()
+        && node.objection_for(&session.user, spread).is_none()
+        && !node.splits.is_refused(session.user.name(), spread)
+        && has_nodes_for_move(node)
+        // A receipt describes the requests that a command sends at once.
+        && session.coverage.is_none()
+}
+
 /// Executes a transaction slot by slot. Returns `None` if one of its commands needs all its keys in one slot.
-fn split(commands: &[Vec<ByteString>], session: &mut Session, node: &Arc<Node>) -> Option<Step> {
+fn split(commands: &[Vec<ByteString>], spread: &Need, session: &mut Session, node: &Arc<Node>) -> Option<Step> {
     match cross_slot::exec(commands, session, node) {
-        Ok(step) => Some(step),
+        Ok(step) => {
+            node.splits.note(spread);
+            Some(step)
+        }
         Err(refused) if refused == Reply::cross_slot() => None,
         Err(refused) => Some(refused.into()),
     }
 }
 
 /// Returns the fallback that splits a transaction, with the connection's present options.
-fn split_later(commands: Vec<Vec<ByteString>>, session: &Session) -> Fallback {
+fn split_later(commands: Vec<Vec<ByteString>>, spread: Need, session: &Session) -> Fallback {
     let mut copy = Session::without_connection();
     copy.user = Arc::clone(&session.user);
     copy.protocol = session.protocol;
@@ -319,7 +346,11 @@ fn split_later(commands: Vec<Vec<ByteString>>, session: &Session) -> Fallback {
     copy.database = session.database;
     copy.touches_keys = session.touches_keys;
     copy.last_write = session.last_write.clone();
-    Box::new(move |node| split(&commands, &mut copy, node))
+    let began = Instant::now();
+    Box::new(move |node| {
+        node.splits.note_refusal(copy.user.name(), spread.clone(), began.elapsed());
+        split(&commands, &spread, &mut copy, node)
+    })
 }
 
 /// The keys of a transaction.

@@ -23,8 +23,9 @@ macro_rules! with_table {
                 /// coordinator's process has exited. 2: also if it is unresponsive or cut off, although it may come
                 /// back with the first copy of the write.
                 retry_writes: Count, "0|1|2", 1, 0..=2;
-                /// 1: a transaction with keys in several slots runs as one batch per partition. 0: it is rejected.
-                cross_slot_transactions as cross_slot: Switch, "0|1", 1, 0..=1;
+                /// For a transaction with keys in several slots of a cluster. 2: it gathers them as a script does, and is
+                /// atomic. 1, or if they cannot be gathered: it runs as one batch per partition. 0: it is rejected.
+                cross_slot_transactions as cross_slot: Switch, "0|1|2", 2, 0..=2;
                 /// 1: INFO reports cluster_enabled:1, which redis-cli --cluster check requires but standalone clients
                 /// may reject. 0: it reports cluster_enabled:0.
                 announce_cluster: Switch, "0|1", 0, 0..=1;
@@ -80,8 +81,9 @@ macro_rules! with_table {
                 /// The maximum size, in bytes, of the writes from other nodes that wait here for earlier ones; 0 for
                 /// 4 GiB, or 256 MiB with --in-memory. Beyond it, a copy that is catching up is not read until it has.
                 waiting_max_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
-                /// 1: a script, move or watched transaction whose keys are in several slots first gathers them in one,
-                /// if every node holds every key or the first node has served it alone. 0: it fails with CROSSSLOT.
+                /// 1: a script, move or transaction whose keys are in several slots first gathers them in one,
+                /// if every node holds every key or the first node has served it alone. 0: it fails with CROSSSLOT,
+                /// or is split if it is a transaction without WATCH.
                 auto_slots: Switch, "0|1", 1, 0..=1;
                 /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
                 auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;

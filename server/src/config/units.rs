@@ -82,6 +82,10 @@ impl Unit {
             let Some(percent) = text.trim().strip_suffix('%') else { return Unit::Bytes.parse(text, range) };
             return Unit::Count.parse(percent, &(0..=100)).map(|percent| PERCENT + percent);
         }
+        // A switch with a third position takes any number in its range too.
+        if self == Unit::Switch && *range.end() > 1 && boolean(text).is_none() {
+            return Unit::Count.parse(text, range);
+        }
         let is_never = *range.end() == NEVER && text.trim().parse::<i64>().is_ok_and(i64::is_negative);
         let value = if is_never { Some(NEVER) } else { self.read(text) };
         let value = value.ok_or(match self {

@@ -55,6 +55,7 @@ fn register_counters(registry: &mut Registry, node: &Node) {
     counter("connections", "Connections accepted, plus HTTP requests", node.next_client.load(Ordering::Relaxed) - 1);
     counter("merges", "Merges that changed local state", node.merges.load(Ordering::Relaxed));
     counter("slow_commands", "Commands recorded in the slow log", node.slow_log.noted());
+    counter("split_transactions", "Transactions that ran slot by slot, and so were not atomic", node.splits.count());
     let hedges = node.stats.hedges();
     counter("reads_of_others", "Reads that first contacted only a quorum of owners and could be hedged", hedges.reads);
     counter("hedged_reads", "Reads that contacted further owners because the first were slow", hedges.hedged);

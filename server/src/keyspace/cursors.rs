@@ -27,10 +27,28 @@ pub struct Cursors {
 #[derive(Debug, Default)]
 struct CursorTable {
     counter: u64,
-    oldest_first: VecDeque<u64>,
-    /// A hash of the key, and the name.
-    names: HashMap<u64, (u64, Vec<u8>)>,
+    oldest_first: VecDeque<(u64, u64)>,
+    /// By cursor and hash of the key. `None` stands for the start.
+    names: HashMap<(u64, u64), Option<Vec<u8>>>,
     bytes: usize,
+}
+
+impl CursorTable {
+    fn insert(&mut self, cursor: u64, key: &[u8], name: Option<Vec<u8>>) {
+        let size_of = |name: &Option<Vec<u8>>| name.as_ref().map_or(0, Vec::len) + ENTRY_BYTES;
+        let id = (cursor, xxh3_64(key));
+        if self.names.contains_key(&id) {
+            return;
+        }
+        self.bytes += size_of(&name);
+        self.names.insert(id, name);
+        self.oldest_first.push_back(id);
+        while self.bytes > MAX_TABLE_BYTES
+            && let Some(oldest) = self.oldest_first.pop_front()
+        {
+            self.bytes -= size_of(&self.names.remove(&oldest).flatten());
+        }
+    }
 }
 
 /// The error for a cursor that another node issued.
@@ -50,31 +68,34 @@ impl Cursors {
         let table = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table.counter = (table.counter + 1) % (1 << COUNTER_BITS);
         let cursor = self.tag | table.counter;
-        table.names.insert(cursor, (xxh3_64(key), name.to_vec()));
-        table.oldest_first.push_back(cursor);
-        table.bytes += name.len() + ENTRY_BYTES;
-        while table.bytes > MAX_TABLE_BYTES
-            && let Some(oldest) = table.oldest_first.pop_front()
-        {
-            let name = table.names.remove(&oldest).map_or(0, |(_, name)| name.len());
-            table.bytes -= name + ENTRY_BYTES;
-        }
+        table.insert(cursor, key, Some(name.to_vec()));
         cursor
+    }
+
+    /// Returns whether some node may have issued this cursor.
+    pub(crate) fn is_well_formed(cursor: u64) -> bool {
+        cursor >> (COUNTER_BITS + u16::BITS) == 1
+    }
+
+    /// Learns where another node's cursor resumes.
+    pub(crate) fn adopt(&self, cursor: u64, key: &[u8], name: Option<Vec<u8>>) {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner).insert(cursor, key, name);
     }
 
     /// Returns the name after which to resume, or `None` to start over if the cursor is 0 or too old.
     ///
     /// # Errors
-    /// [`Foreign`] if another node issued the cursor.
+    /// [`Foreign`] if another node issued the cursor, and this one has not learnt it.
     pub fn name(&self, cursor: u64, key: &[u8]) -> Result<Option<Vec<u8>>, Foreign> {
         if cursor == 0 {
             return Ok(None);
         }
-        if cursor >> COUNTER_BITS != self.tag >> COUNTER_BITS {
-            return Err(Foreign);
-        }
         let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(table.names.get(&cursor).filter(|(key_hash, _)| *key_hash == xxh3_64(key)).map(|(_, name)| name.clone()))
+        match table.names.get(&(cursor, xxh3_64(key))) {
+            Some(name) => Ok(name.clone()),
+            None if cursor >> COUNTER_BITS == self.tag >> COUNTER_BITS => Ok(None),
+            None => Err(Foreign),
+        }
     }
 }
 

@@ -187,7 +187,7 @@ impl Node {
         let prefixes = self.cross_slot_prefixes();
         if !prefixes.is_empty() {
             tracing::warn!(
-                "another node has joined, and this one has served cross-slot commands on keys with the prefixes {}: in a cluster, scripts, moves and watched transactions need their keys in one slot, and other commands are atomic only per slot; auto-slots gathers the keys of the former, and DOT.SLOTS GATHER PREFIX any others",
+                "another node has joined, and this one has served cross-slot commands on keys with the prefixes {}: in a cluster, scripts, moves and transactions need their keys in one slot, and other commands are atomic only per slot; auto-slots gathers the keys of the former, and DOT.SLOTS GATHER PREFIX any others",
                 prefixes.join(", ")
             );
         }

@@ -26,6 +26,7 @@ use crate::clients::rooms::News;
 use crate::peer::SILENCE_TIMEOUT;
 use crate::peer::clock::ClockNews;
 use crate::peer::fault::Faults;
+use crate::peer::queries::QueryNews;
 use crate::peer::sequence::Sequence;
 
 /// The largest frame: a key's state, or an anti-entropy batch with one value of the maximum size.
@@ -71,6 +72,8 @@ pub enum PeerFrame {
     Usage(UsageNews),
     /// News of subscribers and blocked clients. It needs `Capabilities::ONE_SERVER`.
     Interests(InterestNews),
+    /// News of scripts and cursors. It needs `Capabilities::READ_BARRIERS`.
+    Query(QueryNews),
 }
 
 /// The most messages in one frame.

@@ -78,6 +78,9 @@ pub struct Session {
     pub(crate) is_in_call: bool,
     /// Whether the current command must read its keys at once. In a transaction on several slots, later commands overtake a second round.
     pub(crate) reads_in_one_round: bool,
+    pub(crate) pipelining: Pipelining,
+    /// The current command's message, which the connection sends once its earlier commands have ended.
+    pub(crate) publication: Option<Publish>,
     /// Whether its subscriptions have changed, and the other nodes must know that before it does.
     pub(crate) has_new_subscriptions: bool,
     /// Its `DOT.SNAPSHOT`, which is set once that has opened.
@@ -246,6 +249,18 @@ pub(crate) fn table_entry_bytes(name: &[u8]) -> usize {
     name.len() + 64
 }
 
+/// The place of a command in its pipeline.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pipelining {
+    /// Whether earlier commands are in flight.
+    pub(crate) has_earlier: bool,
+    /// Whether more input has arrived behind it.
+    pub(crate) has_later: bool,
+}
+
+/// Publishes a message, and returns the command's reply.
+pub(crate) type Publish = Box<dyn FnOnce(&Node) -> Reply>;
+
 impl Session {
     pub(crate) fn new(node: &Arc<Node>, address: String, local_address: String) -> (Self, Messages) {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
@@ -290,6 +305,8 @@ impl Session {
             has_found_key_empty: false,
             is_in_call: false,
             reads_in_one_round: false,
+            pipelining: Pipelining::default(),
+            publication: None,
             has_new_subscriptions: false,
             snapshot: None,
             stats_index: None,

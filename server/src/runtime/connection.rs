@@ -98,8 +98,8 @@ struct Connection {
     move_timeout: Rc<Cell<Option<MoveTimeout>>>,
     /// Set when the next command has had its turn behind blocked clients: whether its first key was empty then.
     turn_in_line: Rc<Cell<Option<bool>>>,
-    /// The partition of the next command, if that is a write to be [held](super::held_writes).
-    held_in: Cell<Option<replica::PartitionId>>,
+    /// Whether the next command has had its script or cursor fetched from other nodes.
+    has_prefetched: bool,
     /// The digests of the scripts that it has run in a cluster.
     known_scripts: Vec<u64>,
     /// A command was executed since the last turn ended.
@@ -138,7 +138,7 @@ impl Connection {
             is_delayed: Cell::new(false),
             move_timeout: Rc::default(),
             turn_in_line: Rc::default(),
-            held_in: Cell::new(None),
+            has_prefetched: false,
             known_scripts: Vec::new(),
             has_executed: false,
             is_closing: false,

@@ -8,11 +8,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
+use replica::{PARTITIONS, PartitionId};
 use tokio::task::AbortHandle;
 
-use crate::command::spec::KeyList;
 use crate::resp::{Protocol, Reply};
-use crate::runtime::held_writes::HeldWrites;
 
 /// The limit on a connection's commands in flight. Above it, reading stops.
 const MAX_PIPELINE: usize = 1_024;
@@ -31,6 +30,12 @@ const MAX_RESERVED_BYTES: usize = 256;
 /// The position of a reply in its connection's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotId(u64);
+
+/// The rest of a command, which waits for the replies before its own.
+struct Deferred {
+    slot: SlotId,
+    rest: Box<dyn FnOnce()>,
+}
 
 /// The pending replies of one connection.
 #[derive(Default)]
@@ -51,74 +56,75 @@ pub struct Outbox {
     pub(super) runs_alone: Cell<bool>,
     /// A request in flight may not have reached its partition yet, so a cross-slot call could overtake it.
     pub(super) has_unrouted: Cell<bool>,
-    /// One bit for the hash of each key that a read in flight may still look at. A read that meets differing replicas
-    /// reads again, and must not see a later write of its own connection then.
-    read_key_bits: [Cell<u64>; 16],
-    /// Whether any of those bits is set.
-    has_reads: Cell<bool>,
-    /// Whether any of those reads is monotonic. Later reads of their keys then wait too, because two in flight may see states in either order.
-    pub(super) has_monotonic_read: Cell<bool>,
+    /// One bit for each partition in which a command in flight may take another round. Empty if there is none.
+    claimed_partitions: RefCell<Vec<u64>>,
+    deferred: RefCell<VecDeque<Deferred>>,
+    is_running_deferred: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
     pub(super) closes_on_no_quorum: Cell<bool>,
     /// The first slot whose reply is withheld, because the connection closes there.
     cut_slot: Cell<Option<u64>>,
-    /// The number of slots without a reply.
-    unanswered: Cell<usize>,
-    pub(super) held_writes: HeldWrites,
 }
 
 impl Outbox {
-    fn bit_of(&self, key: &[u8]) -> (&Cell<u64>, u64) {
-        let hash = xxhash_rust::xxh3::xxh3_64(key);
-        (&self.read_key_bits[(hash >> 6) as usize % self.read_key_bits.len()], 1 << (hash % 64))
+    /// Makes later commands on a partition wait until nothing is in flight.
+    pub(super) fn claim(&self, partition: PartitionId) {
+        let mut words = self.claimed_partitions.borrow_mut();
+        words.resize(usize::from(PARTITIONS).div_ceil(64), 0);
+        words[usize::from(partition.number() / 64)] |= 1 << (partition.number() % 64);
     }
 
-    /// Records that a read of this key is in flight.
-    pub(super) fn note_read(&self, key: &[u8]) {
-        let (word, bit) = self.bit_of(key);
-        word.set(word.get() | bit);
-        self.has_reads.set(true);
-    }
-
-    /// Returns whether a read of any of these keys, or with `None` of any key, may be in flight. `keys` is called only if
-    /// needed.
     #[inline]
-    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<KeyList<'k>>) -> bool {
-        if self.in_flight() == 0 {
-            self.forget_reads();
+    pub(super) fn has_claims(&self) -> bool {
+        !self.claimed_partitions.borrow().is_empty()
+    }
+
+    pub(super) fn is_claimed(&self, partition: PartitionId) -> bool {
+        let words = self.claimed_partitions.borrow();
+        words.get(usize::from(partition.number() / 64)).is_some_and(|word| word & 1 << (partition.number() % 64) != 0)
+    }
+
+    /// Runs `rest` once all slots before this one are filled.
+    pub(super) fn defer(&self, slot: SlotId, rest: Box<dyn FnOnce()>) {
+        if self.cut_slot.get().is_some_and(|cut| cut < slot.0) {
+            return;
         }
-        self.has_reads.get()
-            && keys()
-                .is_none_or(|keys| keys.into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0))
+        let place = self.deferred.borrow().partition_point(|earlier| earlier.slot.0 < slot.0);
+        self.deferred.borrow_mut().insert(place, Deferred { slot, rest });
+        self.run_deferred();
     }
 
-    fn forget_reads(&self) {
-        if self.has_reads.take() {
-            self.has_monotonic_read.set(false);
-            self.read_key_bits.iter().for_each(|word| word.set(0));
-        }
+    /// Waits until all slots before this one are filled. The requests of a task name no connection, so the core would let them pass.
+    pub(super) async fn earlier_replies(&self, slot: SlotId) {
+        let (done, turn) = tokio::sync::oneshot::channel();
+        self.defer(slot, Box::new(move || _ = done.send(())));
+        // It fails if the connection closes at an earlier reply.
+        let _ = turn.await;
     }
 
-    fn count_answer(&self) {
-        self.unanswered.set(self.unanswered.get() - 1);
-        self.release_held_writes();
-    }
-
-    /// Starts the held writes, if nothing else is in flight.
     #[inline]
-    pub(super) fn release_held_writes(&self) {
-        if self.held_writes.len() > 0 && self.held_writes.len() == self.unanswered.get() {
-            self.forget_reads();
-            self.held_writes.release();
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.borrow().is_empty()
+    }
+
+    fn run_deferred(&self) {
+        // One may fill its slot, which leads here again.
+        if self.is_running_deferred.replace(true) {
+            return;
         }
+        loop {
+            let due = self.deferred.borrow_mut().pop_front_if(|next| next.slot.0 == self.first_slot.get());
+            let Some(due) = due else { break };
+            (due.rest)();
+        }
+        self.is_running_deferred.set(false);
     }
 
     pub(super) fn open_slot(&self) -> SlotId {
         let mut slots = self.slots.borrow_mut();
         debug_assert!(slots.len() < MAX_PIPELINE, "a command starts only if there is room");
         slots.push_back(None);
-        self.unanswered.set(self.unanswered.get() + 1);
         SlotId(self.first_slot.get() + slots.len() as u64 - 1)
     }
 
@@ -126,7 +132,8 @@ impl Outbox {
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
         if self.closes_on_no_quorum.get() && replies.iter().any(lacks_quorum) {
             self.cut_slot.set(Some(self.cut_slot.get().map_or(slot.0, |cut| cut.min(slot.0))));
-            self.count_answer();
+            // Their turn will never come.
+            self.deferred.borrow_mut().retain(|earlier| earlier.slot.0 < slot.0);
             return self.wake();
         }
         self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
@@ -134,7 +141,6 @@ impl Outbox {
 
     /// As [`Outbox::fill`], with a function that appends the encoded replies.
     pub(super) fn fill_with(&self, slot: SlotId, append: impl FnOnce(&mut Vec<u8>)) {
-        self.count_answer();
         let mut slots = self.slots.borrow_mut();
         let index = (slot.0 - self.first_slot.get()) as usize;
         debug_assert!(matches!(slots.get(index), Some(None)), "each open slot is filled once");
@@ -157,7 +163,14 @@ impl Outbox {
             ready.extend_from_slice(&bytes);
             self.first_slot.set(self.first_slot.get() + 1);
         }
+        if slots.is_empty() {
+            self.claimed_partitions.borrow_mut().clear();
+        }
+        drop((slots, ready));
         self.wake();
+        if self.has_deferred() {
+            self.run_deferred();
+        }
     }
 
     fn reply_size_estimate(&self) -> usize {
@@ -239,7 +252,6 @@ impl Outbox {
         let in_flight = self.in_flight();
         let expected_bytes = in_flight * self.reply_size_estimate();
         !self.is_blocked()
-            && !self.held_writes.blocks_next.get()
             && self.cut_slot.get().is_none()
             && (in_flight == 0 || (!self.runs_alone.get() && expected_bytes < MAX_UNSENT_BYTES))
             && in_flight < MAX_PIPELINE

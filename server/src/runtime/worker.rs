@@ -43,7 +43,7 @@ use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::{cache_bytes, settings};
-use crate::runtime::worker::shorts::{Shorts, waiting_worker};
+use crate::runtime::worker::shorts::{CONNECTION_MASK, Shorts, connection_bits, waiting_worker};
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
@@ -150,6 +150,7 @@ impl Worker {
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
         let mut core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
         core.use_capabilities(node.peers.common_capabilities());
+        core.set_connection_mask(CONNECTION_MASK);
         core.set_feeds(&node.feeds.known.borrow().prefixes());
         disk.limit_memory(&mut core, cache_bytes(&node));
         shards.set(index, Shard { core, disk, is_stopped: false });
@@ -351,7 +352,7 @@ impl Worker {
 
     fn start(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
         self.next_id += 1;
-        let id = RequestId(self.next_id);
+        let id = RequestId(self.next_id | client.map_or(0, connection_bits));
         let over_budget = waiter.budget().and_then(Budget::refusal);
         let may_pass_job = matches!(&waiter, Waiter::Connection(gather, _) if gather.may_pass_job);
         self.waiters.insert(id, waiter);

@@ -1,6 +1,7 @@
 //! `dotted doctor`: checks a running cluster and the local machine for problems, and suggests fixes.
 
 mod machine;
+mod users;
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -67,6 +68,8 @@ struct NodeReport {
     info: String,
     config: OwnedFrame,
     entropy: OwnedFrame,
+    /// `None` if this user may not list them.
+    users: Option<OwnedFrame>,
     clock_offset_ms: f64,
     rtt_ms: f64,
 }
@@ -99,6 +102,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     let reports: Vec<NodeReport> = all.iter().filter_map(|member| check_member(member, &mut findings)).collect();
     check_contact(&all, &reports, &mut findings);
     check_versions(&reports, &mut findings);
+    users::check(&reports, &mut findings);
     check_layout(&layout, &mut findings);
     for finding in slots::findings(&mut client, all.len()) {
         if finding.needs_attention { findings.warn(finding.text) } else { findings.ok(finding.text) }
@@ -108,6 +112,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
         check_listeners(report, &mut findings);
         check_damage(report, &mut findings);
         check_tasks(report, &mut findings);
+        check_transactions(report, &mut findings);
         check_ack_durability(report, &mut findings);
     }
     let remote: Vec<&str> =
@@ -209,7 +214,17 @@ fn fetch_report(name: &str, address: &Address) -> Result<NodeReport, Error> {
     let info = text(&client.call_line("INFO")?);
     let config = client.call_line("CONFIG GET *")?;
     let entropy = client.call_line("DOT.ENTROPY")?;
-    Ok(NodeReport { name: name.to_owned(), address: address.clone(), info, config, entropy, clock_offset_ms, rtt_ms })
+    let users = client.call_line("ACL LIST").ok();
+    Ok(NodeReport {
+        name: name.to_owned(),
+        address: address.clone(),
+        info,
+        config,
+        entropy,
+        users,
+        clock_offset_ms,
+        rtt_ms,
+    })
 }
 
 /// Checks that every member sees every other as alive.
@@ -243,6 +258,18 @@ fn check_versions(reports: &[NodeReport], findings: &mut Findings) {
         several => {
             findings.warn(format!("members run different versions ({}): upgrade all to the latest", several.join(", ")))
         }
+    }
+}
+
+fn check_transactions(report: &NodeReport, findings: &mut Findings) {
+    let keys = report.info("split_transaction_keys");
+    if !keys.is_empty() {
+        findings.warn(format!(
+            "{} has split {} transactions over several slots, so they were not atomic: give their keys one {{tag}}, or run \
+             DOT.SLOTS GATHER {keys}",
+            report.name,
+            report.info("split_transactions")
+        ));
     }
 }
 

@@ -6,6 +6,7 @@
 mod acl;
 mod admin_tools;
 mod advertise;
+mod any_node;
 mod backup_and_import;
 mod bad_input;
 mod bench_tool;

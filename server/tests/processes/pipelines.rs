@@ -84,7 +84,7 @@ fn pipelined_cross_slot_calls_on_the_general_route_share_syncs() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn pipelined_monotonic_reads_of_a_busy_key_never_go_back() {
+fn pipelined_reads_of_a_busy_key_never_go_back() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes_with(data.path(), &["--durability", "interval", "--timeout-ms", "20000"]);
     until_synced(&nodes.each_ref());
@@ -95,8 +95,8 @@ fn pipelined_monotonic_reads_of_a_busy_key_never_go_back() {
         let readers = nodes.each_ref().map(|node| {
             let mut client = node.client();
             scope.spawn(move || {
-                for _ in 0..4 {
-                    let replies = client.run_pipeline(&["DOT.WITH STRICT MONOTONIC GET n"; 20]);
+                for read in ["DOT.WITH STRICT MONOTONIC GET n", "GET n", "MGET n", "GETRANGE n 0 -1"].repeat(5) {
+                    let replies = client.run_pipeline(&[read; 20]);
                     assert!(replies.iter().map(|reply| reply.parse::<u64>().expect(reply)).is_sorted(), "{replies:?}");
                 }
             })
@@ -106,4 +106,26 @@ fn pipelined_monotonic_reads_of_a_busy_key_never_go_back() {
             writers.iter_mut().for_each(|writer| _ = writer.run("DOT.WITH W 1 INCR n"));
         }
     });
+}
+
+/// No other node answers, so a command that waits for an earlier one's reply would keep the last from starting.
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn pipelined_commands_start_without_waiting_for_replies_and_a_message_follows_its_write() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--durability", "interval"]);
+    until_synced(&nodes.each_ref());
+    let [mut client, mut observer, mut subscriber] = [(); 3].map(|()| nodes[0].client());
+    subscriber.run("SUBSCRIBE news");
+    let pipeline = "HGETALL {a}h; HSET {a}h f v; PUBLISH news written; HSCAN {a}h 0; XRANGE {a}s - +; XADD {a}s * f v; DOT.GET {a}k; \
+        MSET {a}k 1 b 2; MGET {a}k b; RENAME {a}k {a}l; SINTER {a}x {a}y; SUNIONSTORE {a}z {a}x; MULTI; DEL {a}l {a}z; EXEC; \
+        COPY c d; SINTER e f; CLIENT SETNAME last";
+    let commands: Vec<Vec<&str>> = pipeline.split("; ").map(|line| line.split(' ').collect()).collect();
+    nodes[1..].iter().for_each(|node| node.signal("STOP"));
+    client.send(&commands.iter().flat_map(|words| crate::support::request(words)).collect::<Vec<u8>>());
+    observer.until("CLIENT LIST", |list| list.contains("name=last"));
+    observer.run("PUBLISH news started");
+    nodes[1..].iter().for_each(|node| node.signal("CONT"));
+    assert!(commands.iter().all(|_| !client.receive().is_error()));
+    assert_eq!([(); 2].map(|()| subscriber.receive().items()[2].text()), ["started", "written"]);
 }

@@ -221,6 +221,8 @@ fn dotted(node: &Node) -> Lines {
         ("gathered", node.slots.describe_gathered()),
         ("slot_move_in_progress", u8::from(node.slots.known().holds(&Footprint::AllAtHome)).to_string()),
         ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
+        ("split_transactions", node.splits.count().to_string()),
+        ("split_transaction_keys", node.split_transaction_keys()),
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),
         ("partitions", PARTITIONS.to_string()),

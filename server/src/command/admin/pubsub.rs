@@ -179,15 +179,15 @@ fn confirmation(kind: &'static str, topic: Topic, name: Reply, session: &Session
     Reply::Push(vec![Reply::copied(kind.as_bytes()), name, Reply::count(count)])
 }
 
-fn publish(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    publish_to(arguments, node, Topic::Channel)
+fn publish(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    publish_to(arguments, session, node, Topic::Channel)
 }
 
-fn spublish(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    publish_to(arguments, node, Topic::Shard)
+fn spublish(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    publish_to(arguments, session, node, Topic::Shard)
 }
 
-fn publish_to(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
+fn publish_to(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>, topic: Topic) -> Step {
     let (channel, payload) = (arguments.get(1), arguments.get(2));
     if channel.starts_with(merge_report::CHANNEL) {
         return Reply::error("ERR this channel is reserved for the nodes' merge reports: publish to another channel")
@@ -196,7 +196,16 @@ fn publish_to(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step
     if let Err(refused) = check_name(node, channel) {
         return refused.into();
     }
+    if session.pipelining.has_earlier {
+        let (channel, payload) = (channel.to_vec(), payload.to_vec());
+        session.publication = Some(Box::new(move |node| send_message(topic, &channel, &payload, node)));
+        // The publication gives the reply.
+        return Reply::Null.into();
+    }
+    send_message(topic, channel, payload, node).into()
+}
+
+fn send_message(topic: Topic, channel: &[u8], payload: &[u8], node: &Node) -> Reply {
     crate::node::publish::publish(node, topic, channel, payload)
         .map_or_else(|refused| refused, |here| Reply::count(here + node.receivers_elsewhere(topic, channel)))
-        .into()
 }

@@ -1,49 +1,137 @@
 //! The properties by which a connection orders or delays a command before it starts.
 
+use replica::{Capabilities, PartitionId};
+use smallvec::SmallVec;
+
 use crate::clients::pause::Paused;
 use crate::command::dispatch::{find, has_several_keys, install};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, inner_of, resolve};
-use crate::command::spec::{Command, KeyList, KeySpec, ONE_KEY};
+use crate::command::spec::{Command, KeyList, KeySpec};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options;
 use crate::request::session::Session;
 
-/// The properties that decide whether a command may start while others are in flight.
+/// The way in which a command keeps its place while others are in flight.
 #[derive(Clone, Copy)]
-pub(crate) struct SimpleCommand {
-    pub(crate) writes: bool,
-    pub(crate) is_in_turn: bool,
+pub(crate) enum Order {
+    /// It only joins a transaction.
+    Queued,
+    /// Its requests follow those of earlier commands in each partition.
+    ByPartition,
+    /// As `ByPartition`, for an `EXEC` that sends one request.
+    Transaction,
+    Script,
+    /// Its message waits until the earlier commands have ended.
+    Publication,
+    Alone,
 }
 
-/// Describes a command, unless it is unknown or runs others: a script or a `DOT.WITH`.
 #[inline]
-pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand> {
-    let command = registry::find(arguments.get(0))?;
-    if matches!(command.keys, KeySpec::Inner | KeySpec::Scripted) {
-        return None;
+pub(crate) fn order_of(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Order {
+    let Some(command) = registry::find(arguments.get(0)) else { return Order::ByPartition };
+    if command.keys == KeySpec::Inner {
+        let is_script = inner_of(arguments).is_some_and(|inner| inner.keys == KeySpec::Scripted);
+        return match is_in_turn(arguments) {
+            true => Order::Alone,
+            false if is_script => Order::Script,
+            false => Order::ByPartition,
+        };
     }
-    Some(SimpleCommand {
-        writes: command.has(Flags::WRITE),
-        is_in_turn: command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) && !is_one_stream_read(command, arguments),
-    })
+    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) {
+        Order::Queued
+    } else if command.keys == KeySpec::Scripted {
+        Order::Script
+    } else if !command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) || is_one_stream_read(command, arguments) {
+        Order::ByPartition
+    } else if node.is_standalone() {
+        Order::Alone
+    } else if command.has(Flags::PUBLISHES) {
+        Order::Publication
+    } else if command.name == "EXEC" && is_one_request(session, node) {
+        Order::Transaction
+    } else if !command.has(Flags::BLOCKING) && all_keys(command, arguments).is_some_and(|keys| !keys.is_empty()) {
+        Order::ByPartition
+    } else {
+        Order::Alone
+    }
 }
 
-/// Returns the partition of a command that has one key in a cluster, and is neither queued nor blocking.
-pub(crate) fn only_partition(
+/// Returns the keys of a command, unless it may use others, or other databases, or more than its keys.
+fn all_keys<'a>(command: &Command, arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
+    let has_more = match command.name {
+        "EXEC" | "MOVE" | "SELECT" => true,
+        "COPY" => (3..arguments.len()).any(|at| arguments.is(at, "DB")),
+        "SORT" | "SORT_RO" => arguments.skip(2).any(|word| word.contains(&b'*')),
+        name if name.starts_with("DOT.") => command.has(Flags::IN_TURN),
+        _ => command.has(Flags::ALL_KEYS) || matches!(command.group, "pubsub" | "scripting"),
+    };
+    if has_more || !command.accepts_count(arguments.len()) { None } else { command.keys_in(arguments).ok() }
+}
+
+/// Returns the partitions that a command uses, if they are known.
+pub(crate) fn partitions_of(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Node,
-) -> Option<replica::PartitionId> {
-    let command = registry::find(arguments.get(0))?;
-    let has_one_key =
-        command.keys == ONE_KEY && !command.has(Flags::MOVABLE_KEYS.and(Flags::BLOCKING).and(Flags::NO_SCRIPT));
-    let is_usual = session.transaction.is_none() && !node.is_standalone() && !node.slots.is_moving();
-    if !has_one_key || !is_usual {
-        return None;
+) -> Option<SmallVec<[PartitionId; 8]>> {
+    let arguments = options::inner(arguments).unwrap_or(*arguments);
+    let keys = all_keys(resolve(&arguments).ok()?, &arguments)?;
+    Some(keys.iter().map(|key| node.slots.partition_in(session.database, key)).collect())
+}
+
+/// Returns whether a read of one key may need a second look at it: for another page, or because it is a document.
+#[inline]
+fn may_read_again(command: &Command, arguments: &Arguments<'_>) -> bool {
+    match command.name {
+        "XRANGE" | "XREVRANGE" => true,
+        "DOT.GET" => arguments.len() == 2,
+        "SSCAN" | "HSCAN" | "ZSCAN" => arguments.get(2) == b"0",
+        _ => false,
     }
-    Some(node.slots.partition_in(session.database, arguments.get(1)))
+}
+
+/// Returns whether such a read travels as one call, so that the commands behind it need not wait.
+#[inline]
+pub(super) fn is_read_in_one_call(
+    command: &Command,
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Node,
+) -> bool {
+    session.pipelining.has_later
+        && !node.is_standalone()
+        && may_read_again(command, arguments)
+        && !node.asks_first()
+        && node.peers.all_have(Capabilities::READ_BARRIERS)
+}
+
+/// Returns whether a command in a cluster may send more requests when its first are answered. `has_written` says that those are
+/// all writes.
+pub(crate) fn may_take_more_rounds(
+    arguments: &Arguments<'_>,
+    has_written: bool,
+    session: &Session,
+    node: &Node,
+) -> bool {
+    let arguments = options::inner(arguments).unwrap_or(*arguments);
+    let Ok(command) = resolve(&arguments) else { return false };
+    let is_in_one_slot =
+        || command.keys_in(&arguments).is_ok_and(|keys| node.slots.are_together_in(session.database, keys));
+    if may_read_again(command, &arguments) {
+        !is_read_in_one_call(command, &arguments, session, node)
+    } else if command.name == "EXEC" || command.keys == KeySpec::Scripted {
+        !has_written
+    } else if command.has(Flags::WRITE) {
+        // A rename between slots begins with a write.
+        let may_go_on = command.name == "MOVE" || (command.has(Flags::IN_TURN) && !is_in_one_slot());
+        !has_written || may_go_on
+    } else {
+        // An intersection or a difference first asks each slot for the sizes of its operands.
+        let is_algebra = matches!(command.group, "set" | "sorted-set") && has_several_keys(command);
+        is_algebra && !command.name.ends_with("UNION") && !is_in_one_slot()
+    }
 }
 
 /// Returns whether a command reads one stream without blocking, which is one request.
@@ -55,24 +143,22 @@ fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
         && command.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
 }
 
-/// Returns the keys of a session's transaction, if `EXEC` sends it as one request that needs no earlier reply.
-pub(crate) fn keys_of_one_request<'s>(session: &'s Session, node: &Node) -> Option<KeyList<'s>> {
+/// Returns whether `EXEC` sends a session's transaction as one request that needs no earlier reply.
+fn is_one_request(session: &Session, node: &Node) -> bool {
+    let Some(transaction) = &session.transaction else { return false };
     // A `WATCH` in flight shares the list.
     if session.watched.count() > 0 || std::rc::Rc::strong_count(&session.watched) > 1 {
-        return None;
+        return false;
     }
     let mut keys = KeyList::new();
-    for words in &session.transaction.as_ref()?.commands {
-        let command = registry::find(&words.first()?.0)?;
-        if has_several_keys(command) || command.keys != ONE_KEY || command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) {
-            return None;
+    for words in &transaction.commands {
+        let arguments = Arguments::kept(words);
+        match registry::find(arguments.get(0)).and_then(|command| all_keys(command, &arguments)) {
+            Some(more) if !more.is_empty() => keys.extend(more),
+            _ => return false,
         }
-        keys.push(&words.get(1)?.0);
     }
-    if keys.is_empty() || !node.slots.are_together_in(session.database, keys.iter().copied()) {
-        return None;
-    }
-    Some(keys)
+    !keys.is_empty() && node.slots.are_together_in(session.database, keys)
 }
 
 /// Returns whether the command must wait until the connection's earlier commands are answered.
@@ -89,19 +175,6 @@ pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
     install();
     let command = resolve(arguments).ok()?;
     command.keys_in(arguments).ok()
-}
-
-/// Returns the keys that a command may write, or `None` for a script, which may write keys that it has not declared.
-pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
-    let arguments = options::inner(arguments).unwrap_or(*arguments);
-    let Some(command) = find(arguments.get(0)) else { return Some(KeyList::new()) };
-    if !command.has(Flags::WRITE) {
-        return Some(KeyList::new());
-    }
-    if command.keys == KeySpec::Scripted {
-        return None;
-    }
-    Some(command.keys_in(&arguments).unwrap_or_default())
 }
 
 /// Returns whether the command may add data, and so waits for eviction.

@@ -8,8 +8,8 @@ use crate::acl::User;
 use crate::clients::Client;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, with_script_timeout};
 use crate::command::rounds::Caller;
+use crate::command::slot_moves::gather;
 use crate::command::slot_moves::watched::Watched;
-use crate::command::slot_moves::{gather, has_nodes_for_move};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -87,7 +87,7 @@ impl OneSlotCall {
     }
 
     /// Gathers `need` and the declared keys, and sends the call. `need` is empty if the call must only wait for a move.
-    fn send_after(mut self, need: Need, sender: Sender, node: &Arc<Node>) -> Step {
+    fn send_after(self, need: Need, sender: Sender, node: &Arc<Node>) -> Step {
         let all = self.with_declared(need.clone(), node);
         let cannot_wait = if sender.client.is_none() { Some("this command cannot wait") } else { None };
         if !all.is_empty()
@@ -95,12 +95,6 @@ impl OneSlotCall {
         {
             let step = self.fallback.and_then(|fallback| fallback(node));
             return step.unwrap_or_else(|| cross_slot_error(&all, objection).into());
-        }
-        // A gather would wait seconds for the missing nodes, for each call in turn.
-        if let Some(fallback) = self.fallback.take_if(|_| !has_nodes_for_move(node))
-            && let Some(step) = fallback(node)
-        {
-            return step;
         }
         match &sender.client {
             // It must not be executed after commands that came later.
@@ -140,11 +134,14 @@ impl OneSlotCall {
                 let limit =
                     timeout_ms.map_or(std::time::Duration::MAX, |ms| std::time::Duration::from_millis(ms.into()));
                 let too_late = |_| Reply::error("TRYAGAIN the keys are moving to one slot; nothing was changed");
-                if let Err(refused) = tokio::time::timeout(limit, gathering).await.map_err(too_late)? {
+                if let Err(refused) = tokio::time::timeout(limit, gathering).await.map_err(too_late).flatten() {
                     return self.run_fallback(refused, sender, node).await;
                 }
-                // The declared keys are in one slot now.
-                self.fallback = None;
+                if node.slots.are_stored_together(&self.names) {
+                    self.fallback = None;
+                } else if self.fallback.is_some() {
+                    return self.run_fallback(Reply::cross_slot(), sender, node).await;
+                }
             }
             let footprint = if attempt >= MAX_ATTEMPTS || !self.need.is_empty() {
                 Footprint::AllAtHome

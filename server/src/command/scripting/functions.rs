@@ -77,6 +77,9 @@ pub(super) fn inline_library(command: &mut [ByteString], node: &Node) {
             *function = libraries[at].call(&found).into();
             // An interpreter keeps the variables of a source, and a library that was loaded again must start with new ones.
             function.0.extend(format!("\n--{:x}", revisions[at]).bytes());
+            if let Some(reference) = super::reference_to(&function.0, node) {
+                *function = reference.into();
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Delays a command for the node's sake: for a pause, a slot move, eviction, a checkpoint, or blocked clients.
+//! Delays a command for the node's sake: for a pause, a slot move, eviction, a checkpoint, blocked clients, or another
+//! node's script or cursor.
 //!
 //! A delayed command has not started. It stays in the input, and is checked again after the wait.
 
@@ -6,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::command::data::blocking;
+use crate::command::prefetch::Prefetch;
 use crate::command::{dispatch, holding};
 use crate::keyspace::slots::Footprint;
 use crate::request::arguments::Arguments;
@@ -32,6 +34,13 @@ impl Connection {
         {
             let node = Arc::clone(&self.node);
             self.wait_for(async move { node.pause.over().await });
+            return true;
+        }
+        if !self.has_prefetched
+            && let Some(prefetch) = Prefetch::of(&arguments, &self.session, &self.node)
+        {
+            self.has_prefetched = true;
+            self.wait_for(prefetch.run(Arc::clone(&self.node)));
             return true;
         }
         if self.node.slots.is_moving() && self.is_held_by_move(len) {
@@ -72,6 +81,7 @@ impl Connection {
             let is_heard = self.session.replies.end();
             self.outbox.fill(self.outbox.open_slot(), self.session.protocol, if is_heard { &reply } else { &[] });
             self.is_delayed.set(false);
+            self.has_prefetched = false;
             self.consumed += len;
             return true;
         }
@@ -114,11 +124,6 @@ impl Connection {
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
     fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
-        // Held writes would wait for this, and a slot move for them.
-        if self.outbox.held_writes.len() > 0 {
-            self.outbox.held_writes.blocks_next.set(true);
-            return;
-        }
         self.is_delayed.set(true);
         // The delay blocks the connection as a command without a reply would.
         let delay = async move {

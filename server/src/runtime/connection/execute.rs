@@ -11,11 +11,10 @@ use crate::command::dispatch;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
-use crate::request::session::Session;
+use crate::request::session::{Pipelining, Session};
 use crate::request::short::Short;
 use crate::resp::{Reply, Scan};
 use crate::runtime::connection::{Connection, HeldReply, Unfinished, access_of};
-use crate::runtime::held_writes::HeldWrite;
 use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
 use crate::telemetry::latency::Family;
 
@@ -70,6 +69,7 @@ impl Connection {
         let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
         self.session.now = at;
         self.is_delayed.set(false);
+        self.has_prefetched = false;
         self.session.replies.begin();
         self.session.delay = match late_from {
             Some(from) if at >= from => Some((at - from + MIN_DEDUCTED_WAIT, self.worker.crowd().expected())),
@@ -78,6 +78,8 @@ impl Connection {
         // The direct route would overtake any command in flight.
         let is_first = self.outbox.in_flight() == 0;
         self.direct.is_first.set(is_first);
+        self.session.pipelining =
+            Pipelining { has_earlier: !is_first, has_later: self.consumed + len < self.input.len() };
         // `EXEC` takes the transaction, on which its order depends.
         let decides_early = is_first && self.session.transaction.is_some() && !self.node.is_standalone();
         if decides_early {
@@ -117,6 +119,9 @@ impl Connection {
                 if is_first && !decides_early {
                     self.decide_order(&arguments, len);
                 }
+                if matches!(step, Step::Ask(..) | Step::Compute(..)) {
+                    self.protect_later_rounds(&arguments, &step);
+                }
                 let in_flight =
                     InFlight { family, stats_index, is_heard, ..self.open_in_flight(at, slow_log_text(&arguments)) };
                 if !matches!(step, Step::Short(..))
@@ -150,16 +155,10 @@ impl Connection {
                 Reply::Null
             });
         }
-        if let Some(partition) = self.held_in.take() {
-            self.outbox.held_writes.add(HeldWrite {
-                partition,
-                step,
-                in_flight,
-                node: Arc::clone(&self.node),
-                worker: self.worker.clone(),
-            });
-            self.outbox.release_held_writes();
-            return;
+        if let Some(publish) = self.session.publication.take() {
+            let node = Arc::clone(&self.node);
+            let slot = in_flight.slot;
+            return self.outbox.defer(slot, Box::new(move || in_flight.end(&[publish(&node)], &node)));
         }
         in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
@@ -170,6 +169,7 @@ impl Connection {
         let Some(Unfinished { rest, reply, is_heard }) = self.unfinished.take() else { return };
         let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
         self.direct.is_first.set(self.outbox.in_flight() == 0);
+        self.session.pipelining = Pipelining::default();
         let step = rest(reply, &mut self.session, &self.node);
         let in_flight = InFlight { is_heard, ..self.open_in_flight(Instant::now(), SmallVec::from_slice(b"EXEC")) };
         in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);

@@ -95,7 +95,7 @@ impl WorkerRef {
         match message {
             ToWorker::Event(view @ Event::View(_)) => {
                 // A node that the view has as reachable may have come back as another release.
-                worker.update_bundle_readers();
+                worker.update_capabilities();
                 // The handshake with that node may have corrected the time.
                 worker.shared.clock.refresh();
                 worker.handle(view);
@@ -277,11 +277,10 @@ impl WorkerRef {
             let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
-            core.use_capabilities(worker.node.peers.common_capabilities());
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
             disk.limit_memory(core, cache_bytes(&worker.node));
         }
-        worker.update_bundle_readers();
+        worker.update_capabilities();
         worker.handle(Event::Tick);
         let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;

@@ -50,12 +50,9 @@ impl Gather {
         node: &Arc<Node>,
         worker: &WorkerRef,
     ) {
-        for request in &mut requests {
-            if let Some(seen) = &in_flight.seen {
+        if let Some(seen) = &in_flight.seen {
+            for request in &mut requests {
                 seen.demand(request);
-            }
-            if !node.is_standalone() {
-                in_flight.note_reads(request);
             }
         }
         let is_cross_slot = requests.iter().any(|request| CrossSlot::matches(&request.operation));

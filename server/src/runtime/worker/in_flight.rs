@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Namespace, Operation, Request};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -12,7 +11,6 @@ use crate::clients::admission::Turn;
 use crate::command::rounds::{self, Caller};
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::request::call;
 use crate::request::flow::{LARGE_CELLS, Step, Wait};
 use crate::request::session_clock::Seen;
 use crate::resp::{Protocol, Reply};
@@ -67,7 +65,6 @@ impl InFlight {
             Step::Short(request, short)
                 if !node.is_standalone() && self.seen.is_none() && budget.refusal().is_none() =>
             {
-                self.note_reads(&request);
                 worker.submit_short(request, short, self);
             }
             // The general route.
@@ -108,6 +105,7 @@ impl InFlight {
         let slot = self.slot;
         let protocol = self.protocol;
         let task = tokio::task::spawn_local(async move {
+            self.outbox.earlier_replies(slot).await;
             let caller = Caller { seen: self.seen.as_ref(), ..Caller::default() };
             let reply = step.run_to_reply(caller, budget, &node).await;
             self.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
@@ -127,7 +125,7 @@ impl InFlight {
         }
     }
 
-    fn end(&self, replies: &[Reply], node: &Node) {
+    pub(crate) fn end(&self, replies: &[Reply], node: &Node) {
         self.end_at(replies, node, Instant::now());
     }
 
@@ -164,7 +162,9 @@ impl InFlight {
     /// Blocks the connection until the future has the reply. That time does not count as latency.
     fn end_after(self, future: Wait, node: Arc<Node>) {
         // The block captures single fields and not `turn`, so a blocked command holds no admission.
+        let outbox = Rc::clone(&self.outbox);
         let reply = async move {
+            outbox.earlier_replies(self.slot).await;
             let blocked = self.client.mark_blocked();
             let reply = future.await;
             drop(blocked);
@@ -175,25 +175,6 @@ impl InFlight {
             if self.is_heard { Some(reply) } else { None }
         };
         self.outbox.wait(self.slot, self.protocol, reply);
-    }
-
-    /// Records the keys that a request reads, so that the connection's later writes to them wait for it.
-    pub(super) fn note_reads(&self, request: &Request) {
-        if !matches!(request.operation, Operation::Read(_)) {
-            return;
-        }
-        if request.quorum.write_back {
-            self.outbox.has_monotonic_read.set(true);
-        }
-        if request.key.is_empty()
-            && let Some(keys) = call::joined_keys(&request.operation)
-        {
-            for key in keys {
-                self.outbox.note_read(Namespace::split(key).1);
-            }
-        } else {
-            self.outbox.note_read(Namespace::split(&request.key).1);
-        }
     }
 
     /// Notes how long it took, and whether it failed.

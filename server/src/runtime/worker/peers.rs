@@ -17,8 +17,9 @@ use crate::runtime::worker::{Deferred, TURN_MESSAGES, Worker};
 const LARGE_PARTS: usize = 32_768;
 
 impl Worker {
-    /// Tells the core which nodes read bundles.
-    pub(super) fn update_bundle_readers(&mut self) {
+    /// Tells the core which nodes read bundles, and what all of them understand.
+    pub(super) fn update_capabilities(&mut self) {
+        self.shards.lock(self.index).core.use_capabilities(self.node.peers.common_capabilities());
         let readers = self.node.peers.having(Capabilities::BUNDLES);
         self.in_turn(self.now_at(Instant::now()), None, |turn| turn.use_bundles(&readers));
     }
@@ -53,6 +54,7 @@ impl Worker {
         let (Message::Forward(ticket, request)
         | Message::ForwardWrite(ticket, request)
         | Message::Detour(ticket, request)
+        | Message::ForwardWithClock(ticket, request, _)
         | Message::ForwardRead(ticket, request, _)) = message
         else {
             return false;

@@ -20,8 +20,16 @@ use crate::resp::Reply;
 use crate::runtime::worker::in_flight::InFlight;
 use crate::runtime::worker::{Deferred, Worker, WorkerRef};
 
-/// Marks an id, whose next bits are the worker, and whose low half is the index in its slab.
+/// Marks an id, whose next bits are the connection and the worker, and whose low half is the index in its slab.
 const SHORT_BIT: u64 = 1 << 63;
+/// The bits of any id that tell the core its connection. Connections that share them share an order, which costs only time.
+pub(super) const CONNECTION_MASK: u64 = 0xff << 55;
+
+/// Returns those bits for a client. Requests without a connection have none.
+#[inline]
+pub(super) fn connection_bits(client: u64) -> u64 {
+    (client % 0xff + 1) << CONNECTION_MASK.trailing_zeros()
+}
 
 /// Returns the worker whose connection waits for a request, if that is a short one.
 #[inline]
@@ -29,13 +37,13 @@ pub(super) fn waiting_worker(id: RequestId) -> Option<usize> {
     if id.0 & SHORT_BIT == 0 {
         return None;
     }
-    Some(((id.0 & !SHORT_BIT) >> 32) as usize)
+    Some(((id.0 & !SHORT_BIT & !CONNECTION_MASK) >> 32) as usize)
 }
 
 /// Returns the id of the request that waits at this index of a worker's slab.
 #[inline]
-fn short_id(worker: usize, index: u32) -> RequestId {
-    RequestId(SHORT_BIT | (worker as u64) << 32 | u64::from(index))
+fn short_id(client: u64, worker: usize, index: u32) -> RequestId {
+    RequestId(SHORT_BIT | connection_bits(client) | (worker as u64) << 32 | u64::from(index))
 }
 
 /// A command that waits for the result of its request.
@@ -172,8 +180,8 @@ impl WorkerRef {
         let partition = request.partition;
         // The command stays with its connection's worker. Only the request travels, and its id leads back here.
         let index = worker.shorts.take_index();
+        let id = short_id(in_flight.client.id, worker.index, index);
         worker.shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
-        let id = short_id(worker.index, index);
 
         let owner = worker_of(partition, worker.node.workers());
         if owner == worker.index {

@@ -182,7 +182,7 @@ async fn gather_needs(node: &Arc<Node>) {
                 Err(why) => {
                     retry_at = Instant::now() + GATHER_RETRY_TIME;
                     let why = if let Reply::Error(why) = why { why } else { String::new() };
-                    tracing::warn!("commands that worked on the single node now fail: {why}");
+                    tracing::warn!("commands that worked on the single node now fail, or are not atomic: {why}");
                 }
             }
         }

@@ -1,0 +1,129 @@
+//! Shares scripts and cursors between nodes. Behind a load balancer, a client's next command may reach any of them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use replica::{Actor, ByteString, Capabilities, NodeId, SILENCE_MS};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::node::Node;
+use crate::peer::PeerFrame;
+use crate::peer::queries::{Query, QueryBody, QueryNews};
+
+/// A peer that takes longer is about to count as unreachable.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(SILENCE_MS);
+
+type Senders = HashMap<u64, UnboundedSender<Option<ByteString>>>;
+
+/// The queries that wait for answers.
+#[derive(Debug, Default)]
+pub(crate) struct Queries(Mutex<Senders>);
+
+impl Queries {
+    fn lock(&self) -> MutexGuard<'_, Senders> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The answers to a query that has been sent.
+pub(crate) struct Answers {
+    node: Arc<Node>,
+    id: u64,
+    expected: usize,
+    deadline: Instant,
+    received: UnboundedReceiver<Option<ByteString>>,
+}
+
+impl Answers {
+    pub(crate) fn are_expected(&self) -> bool {
+        self.expected > 0
+    }
+
+    /// Returns the first value that a peer has, or `None` once all have answered or timed out.
+    pub(crate) async fn first_value(mut self) -> Option<ByteString> {
+        for _ in 0..self.expected {
+            let answer = tokio::time::timeout_at(self.deadline.into(), self.received.recv()).await.ok()??;
+            if answer.is_some() {
+                return answer;
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Answers {
+    fn drop(&mut self) {
+        self.node.queries.lock().remove(&self.id);
+    }
+}
+
+impl Node {
+    /// Sends a query to every reachable peer that understands it.
+    pub(crate) fn query_peers(self: &Arc<Self>, query: Query) -> Answers {
+        let id = self.peers.next_id();
+        let (sender, received) = unbounded_channel();
+        self.queries.lock().insert(id, sender);
+        let peers = &self.peers.having(Capabilities::READ_BARRIERS) & &self.view().alive;
+        let frame = PeerFrame::Query(QueryNews(QueryBody::Ask(id, query)));
+        for peer in &peers {
+            self.peers.send(*peer, &frame);
+        }
+        Answers {
+            node: Arc::clone(self),
+            id,
+            expected: peers.len(),
+            deadline: Instant::now() + ANSWER_TIMEOUT,
+            received,
+        }
+    }
+
+    pub(crate) fn handle_query_news(&self, from: NodeId, news: QueryNews) {
+        let reply = match news.0 {
+            QueryBody::Ask(id, query) => QueryBody::Answer(id, self.answer_query(query)),
+            QueryBody::Answer(id, value) => {
+                if let Some(sender) = self.queries.lock().get(&id) {
+                    // Its receiver may be dropped at this moment.
+                    let _ = sender.send(value);
+                }
+                return;
+            }
+            QueryBody::Pin(source) => {
+                let Some(name) = self.pinned_scripts.pin(&source.0, Instant::now()) else { return };
+                QueryBody::Pinned(name, self.incarnation())
+            }
+            QueryBody::Pinned(name, incarnation) => {
+                return self.pinned_scripts.confirm(&name, Actor { node: from, incarnation }, Instant::now());
+            }
+        };
+        self.peers.send(from, &PeerFrame::Query(QueryNews(reply)));
+    }
+
+    fn answer_query(&self, query: Query) -> Option<ByteString> {
+        match query {
+            Query::Script(name) => return self.scripts.named(&name.0).map(|source| source.to_vec().into()),
+            Query::Cursor { cursor, key } => return self.cursors.name(cursor, &key.0).ok()?.map(ByteString),
+            Query::LoadScript(source) => drop(self.scripts.keep(&source.0)),
+            Query::FlushScripts => self.scripts.clear(),
+            Query::KeepCursor { cursor, key, name } => self.cursors.adopt(cursor, &key.0, name.map(|name| name.0)),
+        }
+        None
+    }
+
+    /// Returns the SHA-1 by which a call can name a source, if every node that may execute the call has pinned it. Asks those
+    /// that have not.
+    pub(crate) fn shared_script_name(&self, source: &[u8]) -> Option<String> {
+        let view = self.view();
+        // A coordinator that is reached through a third node has not been asked.
+        if view.has_detours() {
+            return None;
+        }
+        let peers = view.members.current().filter(|(node, _)| **node != self.id && view.alive.contains(node));
+        let peers = peers.map(|(node, member)| Actor { node: *node, incarnation: member.incarnation });
+        let sharing = self.pinned_scripts.share(source, peers, Instant::now());
+        for peer in sharing.peers_to_ask {
+            self.peers.send(peer, &PeerFrame::Query(QueryNews(QueryBody::Pin(source.into()))));
+        }
+        sharing.name
+    }
+}

@@ -1,0 +1,37 @@
+//! The messages by which nodes share what a client has left at one of them: scripts and cursors.
+
+use replica::{ByteString, Incarnation};
+use serde::{Deserialize, Serialize};
+
+/// A message about scripts or cursors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryNews(pub(crate) QueryBody);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum QueryBody {
+    Ask(u64, Query),
+    Answer(u64, Option<ByteString>),
+    /// Asks the receiver to keep a source, so that calls can name it.
+    Pin(ByteString),
+    /// Confirms that this incarnation keeps the source with this SHA-1.
+    Pinned(String, Incarnation),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Query {
+    /// Asks for the cached script with this SHA-1.
+    Script(ByteString),
+    LoadScript(ByteString),
+    FlushScripts,
+    /// Asks for the name at which a cursor resumes.
+    Cursor {
+        cursor: u64,
+        key: ByteString,
+    },
+    /// Teaches that name. Without one, the scan starts over.
+    KeepCursor {
+        cursor: u64,
+        key: ByteString,
+        name: Option<ByteString>,
+    },
+}
