@@ -233,7 +233,8 @@ pub(super) fn ask_each<'k>(
         Via::Session(session) => {
             let requests: Vec<_> = operations.map(|(key, operation)| request(session, node, key, operation)).collect();
             let last = session.last_write.clone();
-            let keys = requests.iter().map(|request| request.key.clone()).collect();
+            let writes = requests.iter().any(|request| matches!(request.operation, Operation::Write(_)));
+            let keys = if writes { requests.iter().map(|request| request.key.clone()).collect() } else { Vec::new() };
             Step::ask_all(requests, move |answers, node| {
                 record_last_write(&last, keys, &answers);
                 finish(answers, node)

@@ -49,7 +49,6 @@ pub(super) struct ReadQuorum {
 impl Core {
     /// Executes a read that has passed its barrier.
     #[inline]
-    #[expect(clippy::boxed_local, reason = "the request arrives boxed, and unboxing would copy it")]
     pub(super) fn execute_read(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -134,12 +133,10 @@ impl Core {
 
         let (failure, quorum) = match quorum {
             Some(quorum) => {
-                let procedure = self.prepare_procedure(turn, read);
-                let now_ms = turn.now.wall_ms;
-                let outcome = self.transact_within(turn, partition, budget, |local, txn| match found {
+                let outcome = match found {
                     Some(found) => Ok(found),
-                    None => procedure.read(local, txn, &request.key, read, now_ms),
-                });
+                    None => self.read_copy(turn, partition, &request.key, read, budget),
+                };
                 match outcome {
                     Ok(found) => return self.answer_read(turn, task, &request, quorum, found),
                     Err(failure) => (failure, Some(quorum)),
@@ -155,6 +152,26 @@ impl Core {
         } else {
             self.fail_or_forward(turn, task.origin, request, failure);
         }
+    }
+
+    /// Reads this node's copy. Sets `turn.is_over_budget` if that needs more records than `budget`.
+    #[inline]
+    fn read_copy(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        key: &[u8],
+        read: &Read,
+        budget: Option<u64>,
+    ) -> Result<Found, Failure> {
+        let now_ms = turn.now.wall_ms;
+        // A read of named cells has no budget, and nothing to commit.
+        if let (Read::Cells(_), Some(local)) = (read, self.partitions.get(partition)) {
+            turn.is_over_budget = false;
+            return local.read(&Txn::new(turn.store, &self.table), key, read, now_ms);
+        }
+        let procedure = self.prepare_procedure(turn, read);
+        self.transact_within(turn, partition, budget, |local, txn| procedure.read(local, txn, key, read, now_ms))
     }
 
     fn answer_read(

@@ -23,9 +23,9 @@ fn increment() -> Request {
 
 fn number_in(answer: &Answer) -> i64 {
     match answer {
-        Answer::Written(written) => written.number.unwrap(),
+        Answer::Written(written) => written.number.expect("an increment has a result"),
         Answer::Found(found) => {
-            found.value(&CellId::value()).map_or(0, |it| str::from_utf8(&it).unwrap().parse().unwrap())
+            found.value(&CellId::value()).map_or(0, |it| String::from_utf8_lossy(&it).parse().expect("a number"))
         }
         other => panic!("{other:?}"),
     }
@@ -53,7 +53,7 @@ impl Network {
             assert_eq!(self.answers.insert(id, answer), None, "a request is answered once");
         }
         for (to, message) in sent {
-            let to = (0..NODES).find(|other| self.nodes.id(*other) == to).unwrap();
+            let to = (0..NODES).find(|other| self.nodes.id(*other) == to).expect("a known node");
             self.links.entry((at, to)).or_default().push_back(message);
         }
     }

@@ -176,7 +176,10 @@ impl Core {
     pub(in crate::core::coordinate) fn may_read_copy(&self, coordinator: NodeId, read: &Unstarted) -> bool {
         let request = &*read.request;
         let runs_on_any_owner = match &request.operation {
-            Operation::Read(Read::Call(call)) => self.procedures.may_look_on_any_owner(&call.0),
+            // A read that has asked its coordinator has passed this test.
+            Operation::Read(Read::Call(call)) if read.barrier.follows.is_none() => {
+                self.procedures.may_look_on_any_owner(&call.0)
+            }
             Operation::Read(_) => true,
             _ => false,
         };
