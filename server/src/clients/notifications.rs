@@ -78,6 +78,12 @@ impl Notifications {
         self.flags.load(Ordering::Relaxed) > 0
     }
 
+    /// Returns whether events of commands are enabled, and not only those of expiry, eviction and merges.
+    pub(crate) fn cover_commands(&self) -> bool {
+        let flags = self.flags();
+        EVENTS.iter().any(|(class, _)| ![EXPIRED, EVICTED, CONCURRENCY].contains(class) && flags.has(*class))
+    }
+
     /// Returns a copy of the key if `keymiss` events are enabled.
     #[must_use]
     pub fn if_missed(&self, key: &[u8]) -> Option<Vec<u8>> {

@@ -162,6 +162,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let mut resolved = Vec::with_capacity(transaction.commands.len());
     let mut has_script = false;
     let mut local = Vec::new();
+    let mut messages = Vec::new();
     let budget = Budget::of(node);
     let mut database = session.database;
     for (index, mut words) in transaction.commands.into_iter().enumerate() {
@@ -170,6 +171,9 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         node.stats.calls.record(Some(command.stats_index_for(&arguments)), Duration::ZERO, false);
         if command.is_node_local() {
             local.push((index, Local::Command(command, words)));
+        } else if command.has(Flags::PUBLISHES) && session.pipelining.is_concurrent {
+            // The coordinators of a pipeline's transactions would publish in any order.
+            messages.push((index, Local::Command(command, words)));
         } else if command.group == "scripting"
             && let Some(reply) = prepare_for_exec(&mut words, node)
         {
@@ -190,6 +194,10 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         }
     }
     let step = send(commands, &resolved, has_script, &watched, session, node);
+    if !messages.is_empty() {
+        debug_assert!(local.is_empty(), "a transaction with commands for this node runs alone");
+        session.publication = Some(Box::new(move |batch, node| publish_after(batch, messages, node)));
+    }
     if !local.is_empty() || database != session.database {
         session.continuation =
             Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
@@ -229,6 +237,14 @@ fn finish(
     };
     let steps: Vec<(usize, Step)> = local.into_iter().map(start).collect();
     interleave(Vec::new(), replies.into_iter(), steps.into_iter())
+}
+
+/// If the batch was executed, publishes the transaction's messages.
+fn publish_after(batch: Reply, messages: Vec<(usize, Local)>, node: &Arc<Node>) -> Reply {
+    match finish(batch, Namespace::default(), messages, &mut Session::without_connection(), node) {
+        Step::Reply(reply) => reply,
+        _ => unreachable!("a message is published at once"),
+    }
 }
 
 fn interleave(mut all: Vec<Reply>, mut others: IntoIter<Reply>, mut steps: IntoIter<(usize, Step)>) -> Step {

@@ -79,7 +79,7 @@ pub struct Session {
     /// Whether the current command must read its keys at once. In a transaction on several slots, later commands overtake a second round.
     pub(crate) reads_in_one_round: bool,
     pub(crate) pipelining: Pipelining,
-    /// The current command's message, which the connection sends once its earlier commands have ended.
+    /// The current command's messages, which the connection sends once it and all earlier commands have ended.
     pub(crate) publication: Option<Publish>,
     /// Whether its subscriptions have changed, and the other nodes must know that before it does.
     pub(crate) has_new_subscriptions: bool,
@@ -256,10 +256,12 @@ pub(crate) struct Pipelining {
     pub(crate) has_earlier: bool,
     /// Whether more input has arrived behind it.
     pub(crate) has_later: bool,
+    /// For an `EXEC` in a cluster: whether other commands may be in flight beside it.
+    pub(crate) is_concurrent: bool,
 }
 
-/// Publishes a message, and returns the command's reply.
-pub(crate) type Publish = Box<dyn FnOnce(&Node) -> Reply>;
+/// Publishes a command's messages, and completes its reply.
+pub(crate) type Publish = Box<dyn FnOnce(Reply, &Arc<Node>) -> Reply>;
 
 impl Session {
     pub(crate) fn new(node: &Arc<Node>, address: String, local_address: String) -> (Self, Messages) {

@@ -60,6 +60,8 @@ pub struct Outbox {
     claimed_partitions: RefCell<Vec<u64>>,
     deferred: RefCell<VecDeque<Deferred>>,
     is_running_deferred: Cell<bool>,
+    /// A command in flight may have a message left to publish.
+    pub(super) has_publication: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
     pub(super) closes_on_no_quorum: Cell<bool>,
@@ -101,11 +103,6 @@ impl Outbox {
         self.defer(slot, Box::new(move || _ = done.send(())));
         // It fails if the connection closes at an earlier reply.
         let _ = turn.await;
-    }
-
-    #[inline]
-    pub(super) fn has_deferred(&self) -> bool {
-        !self.deferred.borrow().is_empty()
     }
 
     fn run_deferred(&self) {
@@ -165,10 +162,11 @@ impl Outbox {
         }
         if slots.is_empty() {
             self.claimed_partitions.borrow_mut().clear();
+            self.has_publication.set(false);
         }
         drop((slots, ready));
         self.wake();
-        if self.has_deferred() {
+        if !self.deferred.borrow().is_empty() {
             self.run_deferred();
         }
     }

@@ -265,7 +265,8 @@ fn check_transactions(report: &NodeReport, findings: &mut Findings) {
     let keys = report.info("split_transaction_keys");
     if !keys.is_empty() {
         findings.warn(format!(
-            "{} has split {} transactions over several slots, so they were not atomic: give their keys one {{tag}}, or run \
+            "{} has split transactions over several slots ({} so far), so they were not atomic. That is harmless for mere \
+             pipelines. Otherwise put their keys in one slot, which then does all their work: give them one {{tag}}, or run \
              DOT.SLOTS GATHER {keys}",
             report.name,
             report.info("split_transactions")

@@ -117,8 +117,10 @@ fn pipelined_commands_start_without_waiting_for_replies_and_a_message_follows_it
     until_synced(&nodes.each_ref());
     let [mut client, mut observer, mut subscriber] = [(); 3].map(|()| nodes[0].client());
     subscriber.run("SUBSCRIBE news");
+    assert_eq!(client.run("CONFIG SET cross-slot-transactions 1 notify-keyspace-events Ex"), "OK");
     let pipeline = "HGETALL {a}h; HSET {a}h f v; PUBLISH news written; HSCAN {a}h 0; XRANGE {a}s - +; XADD {a}s * f v; DOT.GET {a}k; \
         MSET {a}k 1 b 2; MGET {a}k b; RENAME {a}k {a}l; SINTER {a}x {a}y; SUNIONSTORE {a}z {a}x; MULTI; DEL {a}l {a}z; EXEC; \
+        MULTI; PUBLISH news whole; SET g 1; EXEC; MULTI; SET h 1; PUBLISH news split; SET i 1; EXEC; \
         COPY c d; SINTER e f; CLIENT SETNAME last";
     let commands: Vec<Vec<&str>> = pipeline.split("; ").map(|line| line.split(' ').collect()).collect();
     nodes[1..].iter().for_each(|node| node.signal("STOP"));
@@ -126,6 +128,8 @@ fn pipelined_commands_start_without_waiting_for_replies_and_a_message_follows_it
     observer.until("CLIENT LIST", |list| list.contains("name=last"));
     observer.run("PUBLISH news started");
     nodes[1..].iter().for_each(|node| node.signal("CONT"));
-    assert!(commands.iter().all(|_| !client.receive().is_error()));
-    assert_eq!([(); 2].map(|()| subscriber.receive().items()[2].text()), ["started", "written"]);
+    let replies = Vec::from_iter(commands.iter().map(|_| client.receive()));
+    assert!(replies.iter().all(|reply| !reply.is_error()));
+    assert_eq!([replies[18].text(), replies[23].text()], ["1\nOK", "OK\n1\nOK"]);
+    assert_eq!([(); 4].map(|()| subscriber.receive().items()[2].text()), ["started", "written", "whole", "split"]);
 }

@@ -20,8 +20,10 @@ pub(crate) enum Order {
     Queued,
     /// Its requests follow those of earlier commands in each partition.
     ByPartition,
-    /// As `ByPartition`, for an `EXEC` that sends one request.
-    Transaction,
+    /// As `ByPartition`, for an `EXEC` that sends its requests at once.
+    Transaction {
+        publishes: bool,
+    },
     Script,
     /// Its message waits until the earlier commands have ended.
     Publication,
@@ -49,8 +51,8 @@ pub(crate) fn order_of(arguments: &Arguments<'_>, session: &Session, node: &Node
         Order::Alone
     } else if command.has(Flags::PUBLISHES) {
         Order::Publication
-    } else if command.name == "EXEC" && is_one_request(session, node) {
-        Order::Transaction
+    } else if command.name == "EXEC" {
+        order_of_transaction(session, node)
     } else if !command.has(Flags::BLOCKING) && all_keys(command, arguments).is_some_and(|keys| !keys.is_empty()) {
         Order::ByPartition
     } else {
@@ -143,22 +145,29 @@ fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
         && command.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
 }
 
-/// Returns whether `EXEC` sends a session's transaction as one request that needs no earlier reply.
-fn is_one_request(session: &Session, node: &Node) -> bool {
-    let Some(transaction) = &session.transaction else { return false };
+/// Returns the order of `EXEC`. If each command stays in one slot, even a split transaction takes a single round.
+fn order_of_transaction(session: &Session, node: &Node) -> Order {
+    let Some(transaction) = &session.transaction else { return Order::Alone };
     // A `WATCH` in flight shares the list.
     if session.watched.count() > 0 || std::rc::Rc::strong_count(&session.watched) > 1 {
-        return false;
+        return Order::Alone;
     }
-    let mut keys = KeyList::new();
+    let mut publishes = false;
     for words in &transaction.commands {
         let arguments = Arguments::kept(words);
-        match registry::find(arguments.get(0)).and_then(|command| all_keys(command, &arguments)) {
-            Some(more) if !more.is_empty() => keys.extend(more),
-            _ => return false,
+        let Some(command) = registry::find(arguments.get(0)) else { return Order::Alone };
+        let is_in_one_slot = match all_keys(command, &arguments) {
+            Some(keys) if keys.len() > 1 => node.slots.are_together_in(session.database, keys),
+            Some(keys) => keys.len() == 1,
+            None => false,
+        };
+        if command.has(Flags::PUBLISHES) {
+            publishes = true;
+        } else if !is_in_one_slot {
+            return Order::Alone;
         }
     }
-    !keys.is_empty() && node.slots.are_together_in(session.database, keys)
+    Order::Transaction { publishes }
 }
 
 /// Returns whether the command must wait until the connection's earlier commands are answered.

@@ -72,7 +72,7 @@ impl<'n> Searcher<'n> {
         };
         stream::iter(sources).map(Ok).try_for_each_concurrent(SMALL_SEARCHES_AT_ONCE, &search).await?;
 
-        // Keys are listed and counted from one copy, and the copies of a node that has missed the move lack them.
+        // A listing with a quorum of one reads any copy, and the copies of a node that has missed the move lack them.
         if node.slots.known().has_returning_node() {
             let catch_up = async |partition| {
                 let events = self.mover.events(partition).await?;

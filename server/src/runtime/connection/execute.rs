@@ -78,12 +78,18 @@ impl Connection {
         // The direct route would overtake any command in flight.
         let is_first = self.outbox.in_flight() == 0;
         self.direct.is_first.set(is_first);
-        self.session.pipelining =
-            Pipelining { has_earlier: !is_first, has_later: self.consumed + len < self.input.len() };
+        self.session.pipelining = Pipelining {
+            has_earlier: !is_first,
+            has_later: self.consumed + len < self.input.len(),
+            is_concurrent: false,
+        };
         // `EXEC` takes the transaction, on which its order depends.
-        let decides_early = is_first && self.session.transaction.is_some() && !self.node.is_standalone();
+        let decides_early = self.session.transaction.is_some() && !self.node.is_standalone();
         if decides_early {
-            self.decide_order(&arguments, len);
+            if is_first {
+                self.decide_order(&arguments, len);
+            }
+            self.session.pipelining.is_concurrent = !self.outbox.runs_alone.get();
         }
 
         // The handler runs here. On the direct route, it has read or written its keys when it returns.
@@ -156,9 +162,8 @@ impl Connection {
             });
         }
         if let Some(publish) = self.session.publication.take() {
-            let node = Arc::clone(&self.node);
-            let slot = in_flight.slot;
-            return self.outbox.defer(slot, Box::new(move || in_flight.end(&[publish(&node)], &node)));
+            self.outbox.has_publication.set(true);
+            in_flight.publication = Some(publish);
         }
         in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
@@ -193,6 +198,7 @@ impl Connection {
             turn: self.worker.crowd().enter(),
             seen: self.session.seen.clone(),
             is_heard: true,
+            publication: None,
         }
     }
 }

@@ -36,16 +36,18 @@ impl Connection {
         let is_in_turn = match order {
             Order::ByPartition | Order::Queued => false,
             Order::Alone => true,
-            Order::Transaction => {
+            Order::Transaction { publishes } => {
                 len += self.transaction_bytes();
-                false
+                // Outside a pipeline its coordinator publishes, so the messages do not depend on this node.
+                let is_pipelined = self.outbox.in_flight() > 0 || self.session.pipelining.has_later;
+                publishes && (!is_pipelined || self.node.notifications.cover_commands())
             }
             // The notification of a later write would pass its message.
-            Order::Publication => self.node.notifications.are_wanted(),
+            Order::Publication => self.node.notifications.cover_commands(),
             Order::Script => {
                 len += scripting::source_bytes(arguments, &self.node);
                 // A new one may have to gather its keys and start again, which it cannot once it is overtaken. Any may publish.
-                self.new_script(arguments).is_some() || self.outbox.has_deferred()
+                self.new_script(arguments).is_some() || self.outbox.has_publication.get()
             }
         };
         // Between nodes, a long command could overtake others or be overtaken.

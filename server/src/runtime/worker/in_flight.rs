@@ -12,6 +12,7 @@ use crate::command::rounds::{self, Caller};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::flow::{LARGE_CELLS, Step, Wait};
+use crate::request::session::Publish;
 use crate::request::session_clock::Seen;
 use crate::resp::{Protocol, Reply};
 use crate::runtime::outbox::{Outbox, SlotId};
@@ -54,6 +55,7 @@ pub struct InFlight {
     pub is_heard: bool,
     /// Its admission, which is released when the command ends.
     pub turn: Turn,
+    pub(crate) publication: Option<Publish>,
 }
 
 impl InFlight {
@@ -100,7 +102,7 @@ impl InFlight {
 
     /// Executes a command with many requests. Later commands on the connection wait for it. It runs to its end even if the
     /// client disconnects.
-    fn run_in_windows(self, step: Step, budget: Budget, node: Arc<Node>) {
+    fn run_in_windows(mut self, step: Step, budget: Budget, node: Arc<Node>) {
         let outbox = Rc::clone(&self.outbox);
         let slot = self.slot;
         let protocol = self.protocol;
@@ -108,6 +110,7 @@ impl InFlight {
             self.outbox.earlier_replies(slot).await;
             let caller = Caller { seen: self.seen.as_ref(), ..Caller::default() };
             let reply = step.run_to_reply(caller, budget, &node).await;
+            let reply = published(self.publication.take(), reply, &node);
             self.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
             if self.is_heard { Some(reply) } else { None }
         });
@@ -116,13 +119,22 @@ impl InFlight {
 
     /// Ends it with a reply, which is checked against the budget.
     #[inline]
-    pub(super) fn reply(self, reply: Reply, budget: Budget, node: &Arc<Node>, now: Instant) {
+    pub(super) fn reply(mut self, reply: Reply, budget: Budget, node: &Arc<Node>, now: Instant) {
+        if let Some(publish) = self.publication.take() {
+            return self.publish_in_turn(publish, reply, budget, Arc::clone(node));
+        }
         // An invalidation must follow its reply, so with tracking the reply cannot wait.
         if is_large(&reply) && node.tracking.count() == 0 {
             tokio::task::spawn_local(self.end_in_background(reply, budget, Arc::clone(node)));
         } else {
             self.end_at(&[budget.finish(reply)], node, now);
         }
+    }
+
+    /// Publishes its messages once all earlier commands have ended, and then ends it.
+    fn publish_in_turn(self, publish: Publish, reply: Reply, budget: Budget, node: Arc<Node>) {
+        let outbox = Rc::clone(&self.outbox);
+        outbox.defer(self.slot, Box::new(move || self.reply(publish(reply, &node), budget, &node, Instant::now())));
     }
 
     pub(crate) fn end(&self, replies: &[Reply], node: &Node) {
@@ -166,7 +178,7 @@ impl InFlight {
         let reply = async move {
             outbox.earlier_replies(self.slot).await;
             let blocked = self.client.mark_blocked();
-            let reply = future.await;
+            let reply = published(self.publication, future.await, &node);
             drop(blocked);
             if let Reply::Error(text) = &reply {
                 node.stats.count_error(text);
@@ -184,6 +196,14 @@ impl InFlight {
         let ended = Ended { family: self.family, stats_index: self.stats_index, took };
         ended.record(|| self.what.clone(), replies, &self.client, node);
         self.outbox.ended_at.set(Some(now));
+    }
+}
+
+/// Publishes any messages of a command that has waited for the earlier ones, and returns its whole reply.
+fn published(publication: Option<Publish>, reply: Reply, node: &Arc<Node>) -> Reply {
+    match publication {
+        Some(publish) => publish(reply, node),
+        None => reply,
     }
 }
 
