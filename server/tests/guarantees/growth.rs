@@ -147,8 +147,12 @@ fn measure(rows: &[Row], size: usize, setting: Setting) -> Vec<Costs> {
         Setting::AfterRestart => measure_once(row, 0),
         // The lesser of two runs leaves out what is amortized, such as building an index.
         Setting::OneNode => measure_once(row, 0).min(measure_once(row, 0)),
+        // One run may build the index on its node, and the next may fill the key anew.
         Setting::BusyCluster => [0, 2]
-            .map(|through| measure_once(row, through).min(measure_once(row, through)))
+            .map(|through| {
+                let runs = if row.exceptions.contains(&"index") { 3 } else { 2 };
+                (0..runs).map(|_| measure_once(row, through)).reduce(Costs::min).unwrap()
+            })
             .into_iter()
             .reduce(Costs::max)
             .unwrap(),

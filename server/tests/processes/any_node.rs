@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::support::{Client, Process, Restartable, dotted};
 
 fn doctor(node: &Process) -> String {
-    String::from_utf8(dotted(&["doctor", "--node", &node.address]).stdout).unwrap()
+    String::from_utf8(dotted(&["doctor", "--node", &node.address]).stdout).expect("it is text")
 }
 
 /// Returns the members of `users` from a cursor on. Each page goes to the next client, and every other one in a transaction.
@@ -19,7 +19,7 @@ fn scan(clients: &mut [Client], mut cursor: String) -> Vec<String> {
             _ => client.run_pipeline(&["MULTI", &command, "EXEC"]).remove(2),
         };
         let mut lines = reply.lines().map(str::to_owned);
-        cursor = lines.next().unwrap();
+        cursor = lines.next().expect("a cursor comes first");
         members.extend(lines.filter(|line| line.starts_with("user")));
         if cursor.parse::<u64>().expect(&reply) == 0 {
             break;
