@@ -221,9 +221,10 @@ impl Partition {
 /// Returns the first of the missing events: all if they are few, or else those of one aligned range of one node's counters. The
 /// range stays the same from page to page, so each cell is sent once for it.
 fn first_window(missing: &Context, events: u64) -> Context {
-    let Some((first, _)) = missing.stretches().next().filter(|_| missing.len() > events) else {
+    if missing.len() <= events {
         return missing.clone();
-    };
+    }
+    let (first, _) = missing.stretches().next().expect("some events are missing");
     let counter = (first.counter | (events - 1)).min(MAX_RUN_EVENTS);
     let mut range = Context::new();
     range.insert_stretch(&first, &Dot { counter, ..first });

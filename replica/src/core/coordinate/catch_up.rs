@@ -10,7 +10,10 @@ const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
 impl Core {
     /// Asks all reachable holders for their clocks, which starts a pull from any that is ahead.
     pub(super) fn request_peer_clocks(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        let Some(view) = self.view.clone().filter(|_| !self.is_in_step(partition)) else { return };
+        if self.is_in_step(partition) {
+            return;
+        }
+        let Some(view) = self.view.clone() else { return };
         if let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.is_far_behind()) {
             // The node that was asked before may have failed.
             local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);

@@ -540,3 +540,18 @@ fn delta_waits_for_what_its_author_had_received_by_a_stream() {
     assert!(keys(&nodes, 1).contains("batch"));
     assert_eq!(keys(&nodes, 2), "before gone");
 }
+
+#[test]
+fn listing_fails_instead_of_missing_keys_while_all_owners_are_far_behind() {
+    let mut nodes = with_small_pages(2);
+    write_reaching(&mut nodes, 0, add_batch(), &[]);
+    write_reaching(&mut nodes, 1, Request { key: b"other".to_vec(), ..add_batch() }, &[]);
+    let mut loses = [after_pages(5), after_pages(5)];
+    nodes.lose(move |from, to, message| loses[to](from, to, message));
+    let mut answers = nodes.send(0, request("", Operation::Count));
+    answers.extend(nodes.answers_to(|nodes| nodes.pass_time(60)));
+    assert!(matches!(answers[..], [(_, Answer::Failed(Failure::NoQuorum { .. }))]), "{answers:?}");
+    nodes.lose(|_, _, _| false);
+    nodes.pass_time(200);
+    assert!(matches!(nodes.send(0, request("", Operation::Count))[..], [(_, Answer::Count(2, _))]));
+}

@@ -112,7 +112,7 @@ fn read_taken_over_from_a_stalled_coordinator_does_not_see_later_pipelined_write
     assert_eq!(value(&nodes.answers_to(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
     nodes.up_undetected(&[0, 1, 2]);
     let sent = nodes.handle(2, Event::Client(RequestId(77), read()));
-    assert!(sent.iter().any(|(to, _)| *to == nodes.id(1)), "it is carried out here: {sent:?}");
+    assert!(sent.iter().any(|(to, _)| *to == nodes.id(1)), "this node executes it: {sent:?}");
     assert!(nodes.send(2, set("later")).is_empty(), "it waits for the read");
     assert!(nodes.send(2, read()).is_empty(), "and this for the write");
     let answers = nodes.answers_to(|nodes| nodes.deliver(2, sent));

@@ -197,7 +197,8 @@ fn publish_to(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         return refused.into();
     }
     if session.pipelining.has_earlier {
-        let (channel, payload) = (channel.to_vec(), payload.to_vec());
+        let channel = channel.to_vec();
+        let payload = payload.to_vec();
         session.publication = Some(Box::new(move |_, node| send_message(topic, &channel, &payload, node)));
         // The publication gives the reply.
         return Reply::Null.into();

@@ -217,7 +217,7 @@ impl Core {
         pipeline.destination = Some(to);
     }
 
-    /// Carries out a decision.
+    /// Executes, forwards or fails a request, as decided.
     #[inline]
     fn start(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline, next: Unstarted, decision: Decision) {
         let Unstarted { caller, mut request, arrived_ms, deadline_ms, barrier, .. } = next;

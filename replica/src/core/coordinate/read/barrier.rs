@@ -312,6 +312,7 @@ impl Core {
 
         let mut can_catch_up = true;
         if is_behind {
+            let is_far_behind = local.is_far_behind();
             can_catch_up = self.pull_for_barrier(turn, view, task.partition, barrier);
             let pull_began_ms = *barrier.pull_began_ms.get_or_insert(turn.now.mono_ms);
             let wait_ms = (task.timeout_ms / 2).min(MAX_PULL_WAIT_MS);
@@ -324,8 +325,10 @@ impl Core {
             }
             // Another quorum may have nothing that this copy lacks, as the same side of a netsplit that has just healed.
             barrier.is_hedged = true;
-            // Only a listing goes on waiting for a pull that has stalled.
-            can_catch_up &= read.request.is_listing();
+            // Only a listing goes on waiting for a pull that has stalled or is long, because its client cannot tell that keys are missing.
+            let has_source =
+                barrier.asked.iter().any(|it| matches!(it.report, Report::Ahead(_)) && view.alive.contains(&it.node));
+            can_catch_up = read.request.is_listing() && (can_catch_up || (is_far_behind && has_source));
         } else if turn.now.mono_ms >= barrier.asked_ms + ASK_AGAIN_MS && barrier.awaited().next().is_some() {
             barrier.asked.retain(|asked| asked.report != Report::Awaited);
             barrier.follows = None;
