@@ -77,10 +77,11 @@ fn torn_unacknowledged_batch_is_dropped_at_open_for_any_missing_page() {
     }
 }
 
-/// Reads the log, without the zeros at its end.
+/// Reads the log, without the zeros at its end. The last checksum is random, and may end with zeros of its own.
 fn read_log(folder: &Path) -> Vec<u8> {
     let mut bytes = fs::read(log_file(folder)).unwrap();
-    bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    bytes.truncate(used + replica::wal::CHECKSUM_BYTES);
     bytes
 }
 
