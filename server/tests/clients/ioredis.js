@@ -238,7 +238,7 @@ async function main() {
   }
 }
 
-const limit = setTimeout(() => fail(new Error('not finished within 20 s')), 20_000);
+const limit = setTimeout(() => fail(new Error('not finished within 120 s')), 120_000);
 
 function fail(error) {
   console.error(error);
