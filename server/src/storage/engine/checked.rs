@@ -169,7 +169,7 @@ impl Engine for Checked {
     }
 
     fn has_met_damage(&self) -> bool {
-        self.ledger.entry().is_suspect
+        self.ledger.is_suspect()
     }
 }
 

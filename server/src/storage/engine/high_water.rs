@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -117,6 +118,8 @@ fn boot_id() -> [u8; 16] {
 pub(super) struct Ledger {
     file: File,
     state: Mutex<State>,
+    /// A copy for monitoring, which must not wait for the lock during a sync.
+    is_suspect: AtomicBool,
 }
 
 struct State {
@@ -147,7 +150,11 @@ impl Ledger {
             file.sync_all()?;
             std::fs::rename(&draft, &path)?;
             File::open(records)?.sync_all()?;
-            Ok(Self { file, state: Mutex::new(State { turn: 1, entry, synced_at: Instant::now() }) })
+            Ok(Self {
+                file,
+                is_suspect: entry.is_suspect.into(),
+                state: Mutex::new(State { turn: 1, entry, synced_at: Instant::now() }),
+            })
         };
         create().map_err(|why| Error::Directory(records.to_owned(), why))
     }
@@ -179,9 +186,11 @@ impl Ledger {
         });
         let is_other_release = slots.iter().all(|slot| matches!(slot, Err(Unreadable::OtherVersion)));
         match slots.into_iter().filter_map(Result::ok).max_by_key(|(turn, _)| *turn) {
-            Some((turn, entry)) => {
-                Ok(Self { file, state: Mutex::new(State { turn, entry, synced_at: Instant::now() }) })
-            }
+            Some((turn, entry)) => Ok(Self {
+                file,
+                is_suspect: entry.is_suspect.into(),
+                state: Mutex::new(State { turn, entry, synced_at: Instant::now() }),
+            }),
             None if is_other_release => Err(Error::OtherVersion(records.to_owned())),
             None => Err(damaged("its ledger cannot be read")),
         }
@@ -192,6 +201,10 @@ impl Ledger {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).entry
     }
 
+    pub(super) fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Relaxed)
+    }
+
     /// Changes the entry and writes it.
     ///
     /// # Errors
@@ -200,6 +213,7 @@ impl Ledger {
         let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let before = state.entry;
         edit(&mut state.entry);
+        self.is_suspect.store(state.entry.is_suspect, Ordering::Relaxed);
         // The numbers of a store without a log were written by another release.
         if before.has_log {
             debug_assert!(before.synced <= state.entry.synced, "a synced batch stays synced");
