@@ -11,6 +11,7 @@ mod moves;
 mod read_order;
 mod removals;
 mod retired_incarnations;
+mod retries;
 mod slot_moves;
 mod stand_ins;
 mod terms;
