@@ -110,8 +110,10 @@ impl Capabilities {
     pub const PATCHES: Self = Self(549_755_813_888);
     /// Exchanges clocks for reads, in bundles and with forwarded requests. Its application shares scripts and cursors between nodes.
     pub const READ_BARRIERS: Self = Self(1_099_511_627_776);
+    /// Answers pings, claims a partition before it coordinates, and cancels the first attempt of a retried write.
+    pub const HANDOVERS: Self = Self(2_199_023_255_552);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::READ_BARRIERS.with_earlier();
+    pub const OURS: Self = Self::HANDOVERS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -142,6 +144,14 @@ impl Message {
         }
         if let Message::Term(..) | Message::Detour(..) = self {
             return theirs.has(Capabilities::TERMS).then_some(Cow::Borrowed(self));
+        }
+        if let Message::Handover(..) = self {
+            return theirs.has(Capabilities::HANDOVERS).then_some(Cow::Borrowed(self));
+        }
+        if let Message::ForwardAgain(ticket, request, _) = self
+            && !theirs.has(Capabilities::HANDOVERS.with_earlier())
+        {
+            return Message::Forward(*ticket, request.clone()).into_understood(theirs).map(Cow::Owned);
         }
         if let Message::ForwardWithClock(ticket, request, _) = self
             && !theirs.has(Capabilities::READ_BARRIERS.with_earlier())
@@ -276,6 +286,7 @@ impl Gossip {
         match self {
             Gossip::Decided(..) => theirs.has(Capabilities::DECISIONS),
             Gossip::Echo { .. } => theirs.has(Capabilities::QUIET),
+            Gossip::Ping(_) => theirs.has(Capabilities::HANDOVERS),
             Gossip::Probe(_) => theirs.has(Capabilities::TERMS),
             _ => true,
         }

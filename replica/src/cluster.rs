@@ -9,6 +9,7 @@ mod gossip;
 pub(crate) mod interface;
 mod liveness;
 mod metadata;
+pub(crate) mod pings;
 mod probes;
 mod staging;
 mod zones;
@@ -25,6 +26,7 @@ use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
 use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View};
 
 pub use liveness::FULL_MESH_NODES;
+pub use pings::PING_MS;
 
 /// The silence after which a node is skipped, if other nodes do not hear it either.
 pub const SILENCE_MS: u64 = 1_500;
@@ -38,6 +40,7 @@ pub struct Cluster {
     members: Members,
     /// The nodes that this one has heard from, until their connection is lost.
     peer_links: BTreeMap<NodeId, PeerLink>,
+    pings: pings::Pings,
     probes: probes::Probes,
     detector: Box<dyn Detector>,
     /// Tracks this node's own stalls, which lengthen its failure detection timeouts.
@@ -80,6 +83,7 @@ impl Cluster {
             join_incarnation,
             members,
             peer_links: BTreeMap::new(),
+            pings: pings::Pings::default(),
             probes: probes::Probes::default(),
             detector,
             local_health: Health::new(),
@@ -236,6 +240,8 @@ impl Cluster {
         let is_alive = |node: &NodeId| *node == self.me || (hears_us(node) && self.is_receiving_from(*node, now_ms));
         let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| *node).filter(is_alive).collect();
         let detours = self.update_detours(&alive, now_ms, out);
+        self.update_ping_links(&alive, now_ms);
+        let conditions = self.conditions(&alive, &detours);
         if std::mem::take(&mut self.has_member_changes) {
             let watched: Vec<_> = self.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
             self.run_detector(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
@@ -246,8 +252,11 @@ impl Cluster {
             self.choose_neighbours();
         } else if alive != self.view.alive {
             self.view = Arc::new(self.view.with_alive(alive));
-        } else if detours == self.view.detours {
+        } else if detours == self.view.detours && conditions == self.view.conditions {
             return;
+        }
+        if conditions != self.view.conditions {
+            self.view = Arc::new(self.view.with_conditions(conditions));
         }
         Arc::make_mut(&mut self.view).detours = detours;
         out.push(ClusterAction::View(Arc::clone(&self.view)));

@@ -11,6 +11,7 @@ mod durability;
 mod eviction;
 mod features;
 mod in_flight;
+mod intake;
 mod interface;
 mod jobs;
 mod live_holders;
@@ -41,7 +42,9 @@ use crate::core::active_expiry::ActiveExpiry;
 use crate::core::bundles::Bundles;
 use crate::core::checkpoint::Output;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{Caller, Hedges, OldRoute, PendingRequest, Pipelines, Queue, WriteBack};
+use crate::core::coordinate::{
+    Attempts, Caller, Handovers, Hedges, OldRoute, PendingRequest, Pipelines, Queue, SentWrites, WriteBack,
+};
 use crate::core::durability::Deferred;
 use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
@@ -79,9 +82,11 @@ pub use zones::ZoneLag;
 
 /// A partition is compared with its other replicas once in so many ticks.
 const TICKS_PER_ROUND: u64 = 10;
-/// A longer gap between events means that the process was paused. Other nodes, whose failure timeout is longer than
-/// this, may have gone on without it.
-const PAUSE_THRESHOLD_MS: u64 = 1_000;
+/// A longer gap between events means that the process was paused, and may have been bypassed. It claims its partitions again.
+const SHORT_PAUSE_MS: u64 = 350;
+const _: () = assert!(SHORT_PAUSE_MS + TICK_MS < crate::cluster::pings::SILENT_MS);
+/// After a longer one it may be far behind, so the next owners coordinate until it has caught up.
+const LONG_PAUSE_MS: u64 = 1_000;
 /// An anti-entropy answer that takes longer than this is treated as lost.
 const ANSWER_TIMEOUT_MS: u64 = 2_000;
 
@@ -92,6 +97,8 @@ pub struct Core {
     settings: Settings,
     /// The members, partition owners and live nodes. `None` until the first [`Event::View`].
     view: Option<Arc<View>>,
+    /// Counts the views that have changed more than conditions.
+    view_count: u64,
     /// Whether the view has this node as the only member, and as the owner of every partition.
     is_only_node: bool,
     /// See [`Core::set_moves_keys`].
@@ -111,8 +118,9 @@ pub struct Core {
     /// The results that the shell has not taken yet.
     briefs: Vec<(RequestId, Brief)>,
     bundles: Bundles,
-    /// Unanswered client writes that were sent again after their coordinator failed, and may already be applied.
-    retried_writes: BTreeSet<RequestId>,
+    attempts: Attempts,
+    sent_writes: SentWrites,
+    handovers: Handovers,
     /// Counts the memory held by reads that wait for other nodes.
     read_budget: ReadBudget,
     /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
@@ -138,15 +146,15 @@ pub struct Core {
     pending_write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
     /// The next correlation id for a request to another node.
     next_ticket: u64,
-    /// By partition number, the correlation id of the last write forwarded to a coordinator.
-    last_write_forwarded: Box<[Ticket]>,
-    /// By partition number, the correlation id of the last forwarded write that is known to have been executed.
-    last_write_executed: Box<[Ticket]>,
     /// Actions and acknowledgements that wait until their batch is on disk.
     awaiting_flush: BTreeMap<BatchSeq, Vec<Deferred>>,
     /// The sequence number of the last storage batch that this core has emitted.
     last_batch: BatchSeq,
     flushed_batch: BatchSeq,
+    /// The number of ticks for which something has waited without any flush.
+    ticks_without_flush: u64,
+    /// See [`Core::set_has_room`].
+    has_room: bool,
     /// Whether a transfer has begun to wait for a flush since the shell last asked.
     wants_flush: bool,
     hlc: HybridClock,
@@ -169,6 +177,7 @@ pub struct Core {
     active_expiry: ActiveExpiry,
     /// Time of the last event.
     last_event_ms: u64,
+    last_event_wall_ms: u64,
     previous_owners: PreviousOwners,
     /// Whether the partitions' anti-entropy logs together exceeded [`Settings::log_bytes`] at the last check.
     is_over_log_limit: bool,
@@ -217,6 +226,7 @@ impl Core {
             me,
             settings,
             view: None,
+            view_count: 0,
             is_only_node: false,
             moves_keys: false,
             sends_patches: false,
@@ -228,7 +238,9 @@ impl Core {
             queue: Queue::default(),
             briefs: Vec::new(),
             bundles: Bundles::default(),
-            retried_writes: BTreeSet::new(),
+            attempts: Attempts::default(),
+            sent_writes: SentWrites::default(),
+            handovers: Handovers::default(),
             read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
             refused_hint_count: 0,
@@ -242,11 +254,11 @@ impl Core {
             waiting: WaitingPieces::default(),
             pending_write_backs: BTreeMap::new(),
             next_ticket,
-            last_write_forwarded: vec![Ticket(0); usize::from(PARTITIONS)].into(),
-            last_write_executed: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             awaiting_flush: BTreeMap::new(),
             last_batch: BatchSeq::default(),
             flushed_batch: BatchSeq::default(),
+            ticks_without_flush: 0,
+            has_room: true,
             wants_flush: false,
             hlc: HybridClock::new(MAX_DRIFT_MS),
             skew_warned_at_ms: None,
@@ -259,6 +271,7 @@ impl Core {
             jobs: Jobs::default(),
             active_expiry: ActiveExpiry::default(),
             last_event_ms: 0,
+            last_event_wall_ms: 0,
             previous_owners,
             is_over_log_limit: false,
             zone_lag_samples: ZoneLagSamples::default(),
@@ -326,7 +339,6 @@ impl Core {
 
     fn on_event(&mut self, turn: &mut TurnState<'_>, event: Event) {
         let now = turn.now;
-        let first_action_index = turn.out.len();
         self.note_time(now);
         // Most events concern one partition.
         let mut only_partition = match &event {
@@ -360,29 +372,36 @@ impl Core {
             self.apply_ready(turn);
             only_partition = None;
         }
-        self.end_event(turn, only_partition, first_action_index);
+        self.end_event(turn, only_partition);
     }
 
     /// Notices if the process was paused since the last event.
     #[inline]
     fn note_time(&mut self, now: Now) {
-        if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
-            self.on_process_pause(now.mono_ms);
+        let gap_ms = now.mono_ms.saturating_sub(self.last_event_ms);
+        // The monotonic clock of a suspended machine stands still.
+        let wall_gap_ms = now.wall_ms.saturating_sub(self.last_event_wall_ms);
+        if gap_ms.max(wall_gap_ms) > SHORT_PAUSE_MS {
+            self.handovers.lapse_after_pause(gap_ms);
+        }
+        if gap_ms > LONG_PAUSE_MS {
+            self.mark_stale(now.mono_ms);
         }
         self.last_event_ms = now.mono_ms;
+        self.last_event_wall_ms = now.wall_ms;
     }
 
-    /// Starts the requests that an event has let through, and completes its answers, which begin at this index.
+    /// Starts the requests that an event has let through.
     #[inline]
-    fn end_event(&mut self, turn: &mut TurnState<'_>, only_partition: Option<PartitionId>, first_action_index: usize) {
+    fn end_event(&mut self, turn: &mut TurnState<'_>, only_partition: Option<PartitionId>) {
         if !self.old_routes.is_empty() {
             self.end_old_routes(turn.now.mono_ms, only_partition);
         }
         if self.pipelines.has_woken() {
             self.advance_woken(turn);
         }
-        if !self.retried_writes.is_empty() {
-            self.mark_retries_uncertain(&mut turn.out[first_action_index..]);
+        if self.handovers.has_due_grants() {
+            self.send_due_grants(turn);
         }
     }
 
@@ -476,6 +495,7 @@ impl Core {
 
     fn on_tick(&mut self, turn: &mut TurnState<'_>) {
         self.tick_count += 1;
+        self.ticks_without_flush += u64::from(!self.awaiting_flush.is_empty());
         let mut due = std::mem::take(&mut self.partitions_to_sync);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
         due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
@@ -556,7 +576,7 @@ impl<'s> TurnState<'s> {
 }
 
 /// The sender of a request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Origin {
     Client(RequestId),
     Node(NodeId, Ticket, PartitionId),

@@ -8,6 +8,7 @@
 //! targets first, then others by that hash. So an old owner serves until the new one has bootstrapped, and drops out of
 //! each node's view as soon as that node learns of it.
 
+pub(crate) mod conditions;
 mod decided;
 pub(crate) mod detours;
 mod members;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
 use crate::quorum::{AckLevel, Locality, QuorumCounts, QuorumState, Receipt, Route};
+pub use conditions::Condition;
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
 pub(crate) use decided::{check_change, equal_shares, propose};
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
@@ -288,6 +290,7 @@ pub struct View {
     replicas: Arc<[Arc<Replicas>]>,
     zones: Zones,
     pub(crate) detours: detours::Detours,
+    pub(crate) conditions: conditions::Conditions,
 }
 
 impl View {
@@ -333,7 +336,8 @@ impl View {
         let replicas = PartitionId::all().map(place).map(shared).collect();
         let start = members.layouts.digest() ^ u64::from(members.replicas);
         let placement = current.iter().fold(start, |digest, node| mix(digest ^ hash_of(node.0.as_bytes())));
-        Self { me, members, alive, placement, replicas, zones: Zones::default(), detours: detours::Detours::new() }
+        let (zones, detours, conditions) = Default::default();
+        Self { me, members, alive, placement, replicas, zones, detours, conditions }
     }
 
     /// Returns a view with the same owners and another set of live nodes.
@@ -348,7 +352,7 @@ impl View {
         &self.replicas[usize::from(partition.number())]
     }
 
-    /// Returns the coordinator of a partition: the first live node of its preference list.
+    /// Returns the coordinator of a partition: the first live node of its preference list that is not silent and has not stepped aside.
     #[must_use]
     pub fn coordinator(&self, partition: PartitionId) -> Option<NodeId> {
         self.coordinator_for(partition, Locality::Cluster)

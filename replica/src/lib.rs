@@ -101,6 +101,8 @@ pub use cluster::interface::{ClusterAction, Gossip, Probe};
 #[doc(hidden)]
 pub use cluster::{Cluster, FULL_MESH_NODES, SILENCE_MS};
 #[doc(hidden)]
+pub use cluster::{PING_MS, interface::Ping};
+#[doc(hidden)]
 pub use cluster_metadata::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
 };
@@ -128,13 +130,13 @@ pub use hash_tree::{FANOUT, HashTree, LEAVES};
 pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
 #[doc(hidden)]
 pub use layout::{
-    DEFAULT_REPLICAS, Layout, LayoutChange, Layouts, MAX_REPLICAS, Member, Members, PartitionSet, Presence, Proposal,
-    Refused, Replicas, View,
+    Condition, DEFAULT_REPLICAS, Layout, LayoutChange, Layouts, MAX_REPLICAS, Member, Members, PartitionSet, Presence,
+    Proposal, Refused, Replicas, View,
 };
 #[doc(hidden)]
 pub use message::{
-    Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page,
-    StatedCell, StreamedRange, TermMessage, Ticket,
+    Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, HandoverMessage, History, KeyState, Message,
+    MissingKeys, Page, StatedCell, StreamedRange, TermMessage, Ticket,
 };
 #[doc(hidden)]
 pub use model::namespace::Namespace;

@@ -2,6 +2,7 @@
 
 mod bundle;
 pub(crate) mod claims;
+pub(crate) mod handover;
 pub(crate) mod term;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use crate::residual::Residual;
 
 pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};
+pub use handover::{HandoverMessage, History};
 pub use term::TermMessage;
 
 /// A digest that no key has. A node that is asked with it answers with its state and clock.
@@ -96,6 +98,7 @@ impl Message {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
             | Message::ForwardWithClock(_, request, _)
+            | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => of_request(request),
             Message::Delta(.., changes)
@@ -129,6 +132,7 @@ impl Message {
             Message::Forward(..)
                 | Message::ForwardRead(..)
                 | Message::ForwardWithClock(..)
+                | Message::ForwardAgain(..)
                 | Message::ForwardWrite(..)
                 | Message::Detour(..)
         )
@@ -162,6 +166,7 @@ impl Message {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
             | Message::ForwardWithClock(_, request, _)
+            | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => request.timeout_ms.map(u64::from),
             Message::Bundle(bundle) => bundle.timeout_ms.map(u64::from),
@@ -175,6 +180,7 @@ impl Message {
         if let Message::Forward(_, request)
         | Message::ForwardRead(_, request, _)
         | Message::ForwardWithClock(_, request, _)
+        | Message::ForwardAgain(_, request, _)
         | Message::ForwardWrite(_, request)
         | Message::Detour(_, request) = &mut self
             && let Some(timeout_ms) = &mut request.timeout_ms
@@ -311,6 +317,10 @@ pub enum Message {
     Detour(Ticket, Request),
     /// A read or a listing forwarded by an owner, with its clock, which counts towards the read quorum.
     ForwardWithClock(Ticket, Request, Box<Context>),
+    /// A retry, or a write that its first receiver passes on.
+    ForwardAgain(Ticket, Request, Box<History>),
+    /// A step of a change of coordinator.
+    Handover(PartitionId, Box<HandoverMessage>),
 }
 
 /// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
@@ -505,6 +515,7 @@ impl Message {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
             | Message::ForwardWithClock(_, request, _)
+            | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => request.partition,
             Message::Bundle(bundle) => bundle.partition,
@@ -532,6 +543,7 @@ impl Message {
             | Message::Missing(partition, _)
             | Message::MustStream(partition)
             | Message::Term(partition, _)
+            | Message::Handover(partition, _)
             | Message::Unreadable(partition)
             | Message::WhoMayOwn(partition)
             | Message::MayOwn(partition, ..)

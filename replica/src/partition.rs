@@ -12,6 +12,7 @@
 //! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
 
 mod actor_table_recovery;
+mod cancellation;
 mod cargo;
 mod cells;
 mod clear;
@@ -103,9 +104,10 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{ClockNote, LastEvent};
-use crate::model::feed::RETRACTIONS;
+use crate::model::feed::{CANCELLATIONS, RETRACTIONS};
 use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
+use crate::partition::cancellation::Cancellations;
 use crate::partition::feed::Feeds;
 use crate::partition::lag::LagSamples;
 use crate::partition::log::DotLog;
@@ -139,6 +141,8 @@ pub(crate) struct Partition {
     me: Actor,
     /// The change feeds that its writes go to, if there are any.
     feeds: Option<Box<Feeds>>,
+    /// `None` if it has no cancellations.
+    cancellations: Option<Box<Cancellations>>,
     /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
     pub(crate) last_batch: BatchSeq,
     /// The highest counter among this actor's dots that a peer or a client may have seen.
@@ -226,6 +230,7 @@ impl Partition {
             is_waiting_dirty: false,
             me,
             feeds: None,
+            cancellations: txn.get(&record::key_record(id, CANCELLATIONS))?.map(|_| Box::default()),
             last_batch: BatchSeq::default(),
             max_observed_counter: ObservedCounter::default(),
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
@@ -347,6 +352,10 @@ impl Partition {
             peer.minted_if_empty.take_if(|_| incarnations.get(node) != self.cluster.roster.incarnations.get(node));
         }
         self.cluster = view;
+        // The node of a cancelled attempt may have left.
+        if let Some(cancellations) = &mut self.cancellations {
+            cancellations.checked_events = None;
+        }
         // Earlier members may have seen any event, and current ones have yet to report on retired incarnations.
         self.mark_observed();
         self.forget_reports();

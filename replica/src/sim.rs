@@ -47,6 +47,7 @@ mod nodes;
 mod oracle;
 mod rng;
 mod scene;
+mod sickness;
 #[cfg(test)]
 mod single_node;
 mod upgrade;
@@ -58,6 +59,8 @@ pub use faults::Fault;
 pub use oracle::Oracle;
 pub use rng::Dice;
 pub use scene::Scene;
+#[doc(hidden)]
+pub use sickness::{Served, Sickness, Visit, run_with_sick_node};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -228,6 +231,9 @@ enum SimEvent {
     SetMetadata,
     /// Work of a node's core is due between two ticks.
     Due(Boot),
+    Ping(Boot),
+    Sicken,
+    Recover,
 }
 
 impl SimEvent {
@@ -237,6 +243,7 @@ impl SimEvent {
             Self::Arrive((_, node), _) | Self::Request(node, ..) => Some(*node),
             Self::Tick(boot)
             | Self::Due(boot)
+            | Self::Ping(boot)
             | Self::Heartbeat(boot)
             | Self::Sync(boot, _)
             | Self::JobDone(boot, _) => Some(boot.node),
@@ -279,6 +286,10 @@ struct Node {
     fetched_dots: Context,
     busy_until_ms: u64,
     is_due_scheduled: bool,
+    /// The peers that its core has sent a message since the last round of pings.
+    used_links: BTreeSet<NodeId>,
+    /// The times of its unsynced batches.
+    unsynced_ms: VecDeque<(BatchSeq, u64)>,
 }
 
 impl Node {
@@ -355,6 +366,8 @@ struct World<'c> {
     /// The dots that identify the partition assignments that any node has used so far.
     seen_layouts: BTreeSet<Dot>,
     scenario: ScenarioState,
+    /// In a run with one sick node and no other fault.
+    sick: Option<sickness::SickNode>,
     violation: Option<String>,
     outcome: Outcome,
     coverage: Coverage,
@@ -371,7 +384,7 @@ pub fn run(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> Outcome {
 #[doc(hidden)]
 #[must_use]
 pub fn run_with_coverage(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> (Outcome, Coverage) {
-    let mut world = World::new(seed, plan.clone(), clients);
+    let mut world = World::new(seed, plan.clone(), clients, None);
     world.run_events();
     let violation = world.violation.take().or_else(|| world.final_violation());
     (Outcome { violation, trace: world.trace_hasher.finish(), ..world.outcome }, world.coverage)
@@ -382,7 +395,7 @@ fn partition() -> PartitionId {
 }
 
 impl<'c> World<'c> {
-    fn new(seed: u64, plan: Plan, clients: &'c mut dyn Clients) -> Self {
+    fn new(seed: u64, plan: Plan, clients: &'c mut dyn Clients, sick: Option<sickness::SickNode>) -> Self {
         // Most seeds have the server's default. The others run as with `--durability interval`, which takes other paths.
         let durability = if seed % 4 == 1 { Durability::Applied } else { Durability::Flushed };
         let mut world = Self {
@@ -408,6 +421,7 @@ impl<'c> World<'c> {
             causal_order: CausalOrderCheck::default(),
             seen_layouts: BTreeSet::new(),
             scenario: ScenarioState::default(),
+            sick,
             violation: None,
             outcome: Outcome::default(),
             coverage: Coverage::default(),
@@ -419,8 +433,10 @@ impl<'c> World<'c> {
         for n in 0..world.plan.nodes {
             world.add_node(n, saved_members.clone());
         }
-        world.schedule(300, SimEvent::Client);
-        world.schedule(500, SimEvent::Fault);
+        if world.sick.is_none() {
+            world.schedule(300, SimEvent::Client);
+            world.schedule(500, SimEvent::Fault);
+        }
         world.schedule(world.plan.troubled_ms, SimEvent::Heal);
         if world.plan.layouts {
             world.schedule(700, SimEvent::Layout);
@@ -476,6 +492,8 @@ impl<'c> World<'c> {
             fetched_dots: Context::new(),
             busy_until_ms: 0,
             is_due_scheduled: false,
+            used_links: BTreeSet::new(),
+            unsynced_ms: VecDeque::new(),
         });
     }
 
@@ -556,6 +574,7 @@ impl<'c> World<'c> {
             SimEvent::Arrive((from, to), packet) => self.arrive(from, to, packet),
             SimEvent::Tick(boot)
             | SimEvent::Due(boot)
+            | SimEvent::Ping(boot)
             | SimEvent::Heartbeat(boot)
             | SimEvent::Sync(boot, _)
             | SimEvent::JobDone(boot, _)
@@ -575,6 +594,9 @@ impl<'c> World<'c> {
                 self.on_cluster(boot.node, Cluster::tick);
                 self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat(boot));
             }
+            SimEvent::Ping(boot) => self.ping(boot),
+            SimEvent::Sicken => self.sicken(),
+            SimEvent::Recover => self.recover(),
             SimEvent::Sync(boot, upto) => self.sync(boot.node, upto),
             SimEvent::JobDone(boot, result) => self.finish_job(boot.node, *result),
             SimEvent::Wake(node) => self.wake(node),
@@ -610,13 +632,14 @@ impl<'c> World<'c> {
             self.last_request_id += 1;
             let id = RequestId(self.last_request_id);
             let mut request = self.clients.next(id, &mut self.rng, partition());
-            if self.plan.zones > 1 && self.rng.percent(70) {
+            if self.plan.zones > 1 && self.sick.is_none() && self.rng.percent(70) {
                 request.quorum.locality = Locality::Zone;
             }
             self.quorum_check.on_request(id, &request);
             self.pending_requests.insert(id, request);
         }
         let node = self.rng.below(self.nodes.len());
+        self.note_sent(node, first.0..=first.0 + more);
         self.schedule(self.now_ms, SimEvent::Request(node, first, more));
     }
 
@@ -654,6 +677,7 @@ impl<'c> World<'c> {
     fn on_answer(&mut self, id: RequestId, answer: Answer) {
         let Some(request) = self.pending_requests.remove(&id) else { return };
         self.nodes.iter_mut().for_each(|node| _ = node.pending_clears.remove(&id));
+        self.note_answered(id, &answer);
         self.clients.answered(id, &mut self.rng, &request, &answer);
         match answer {
             Answer::Written(written) => {

@@ -44,6 +44,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the disk of {{ $labels.instance }} is nearly full, and the node exits when it is"}
+      - alert: DottedDiskSlow
+        expr: dotted_disk_slow == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "the disk of {{ $labels.instance }} is slow, or hangs"}
       - alert: DottedCheckpointsBehind
         expr: dotted_wal_bytes > 2^29
         for: 10m

@@ -2,6 +2,7 @@
 
 pub(crate) mod budget;
 mod clock;
+pub(crate) mod conditions;
 pub(crate) mod cross_slot;
 pub mod drain;
 pub(crate) mod failover;

@@ -284,9 +284,17 @@ impl Peers {
             let theirs = link.requests.capabilities();
             if theirs != Capabilities::default() {
                 common = common.common(theirs);
+            } else if link.requests.lacks_handovers() {
+                // It would ignore the cancellation of a write when it returns.
+                common.0 &= !Capabilities::HANDOVERS.0;
             }
         }
         common
+    }
+
+    /// Returns whether a worker has sent a node a message since the last call.
+    pub(crate) fn take_use(&self, node: NodeId) -> bool {
+        self.links().get(&node).is_some_and(|link| link.requests.take_use() | link.bulk.take_use())
     }
 
     /// Returns the connected nodes that have these capabilities.

@@ -21,6 +21,7 @@ impl Cluster {
                 }
             }
             Gossip::Echo { digest } => self.on_heartbeat(from, digest, true, now_ms, out),
+            Gossip::Ping(ping) => self.on_ping(from, ping, now_ms, out),
             Gossip::Probe(probe) => self.on_probe(from, probe, now_ms, out),
             Gossip::List(mut list) => {
                 // A node that hears of a later incarnation of itself must step past it, so third parties may not use up

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster_metadata::Decisions;
 use crate::id::{ClusterId, Incarnation, NodeId};
+use crate::layout::conditions::Declared;
 use crate::layout::{Member, Members, View};
 use crate::placement::Plan;
 
@@ -36,6 +37,24 @@ pub enum Gossip {
     },
     /// A step in the search for a way around a broken link.
     Probe(Probe),
+    /// A test of a link that is in use, or its answer.
+    Ping(Ping),
+}
+
+/// The content of a [`Gossip::Ping`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ping {
+    pub(super) incarnation: Incarnation,
+    /// It orders the pings of one process.
+    pub(super) number: u64,
+    /// The asking node's monotonic time, which the answer repeats.
+    pub(super) asked_ms: u64,
+    pub(super) is_answer: bool,
+    pub(super) declared: Option<Declared>,
+    pub(super) overdue: Vec<NodeId>,
+    pub(super) silent: Vec<NodeId>,
+    /// How often the sender has gone on without the receiver.
+    pub(super) bypasses: u64,
 }
 
 /// The content of a [`Gossip::Probe`].

@@ -124,6 +124,11 @@ impl Cluster {
         self.peer_links.get(&node).is_some_and(|link| self.is_recently_seen(node, *link, now_ms))
     }
 
+    /// Returns the time since anything arrived from a connected node.
+    pub(super) fn silence_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+        self.peer_links.get(&node).map_or(0, |link| now_ms.saturating_sub(link.last_seen_ms))
+    }
+
     fn heartbeat(&self, to: NodeId, now_ms: u64) -> Gossip {
         Gossip::Beat { digest: self.digest(), hears_you: self.is_receiving_from(to, now_ms) }
     }

@@ -49,6 +49,8 @@ impl Core {
         local.time_out_pull(turn.now.mono_ms, ANSWER_TIMEOUT_MS);
         self.collect_garbage(turn, &view, partition);
         self.clear_stale_flags(&view, partition, turn.now.mono_ms);
+        self.apply_cancellations(turn, partition);
+        self.claim_ahead(turn, &view, partition);
         self.survey_members(turn, &view, partition);
 
         // The only holder of a partition has no peer to compare with.
@@ -196,7 +198,7 @@ impl Core {
             self.drop_previous_owner(turn, partition, from);
         }
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        let is_idle = local.can_pull();
+        let is_idle = local.can_pull() && self.may_pull(partition);
         if note.ask {
             // The reply asks for none in return, which ends the exchange.
             self.send_clock(turn, &view, partition, from, false);

@@ -35,12 +35,15 @@ pub(super) struct Owners {
     /// One bit for each that is reachable.
     pub(super) alive: u16,
     pub(super) majority: u8,
+    /// The number of reachable owners whose acknowledgements can be expected.
+    pub(super) unimpaired: u8,
+    coordinator: u8,
 }
 
 impl Owners {
-    /// Returns the position of the coordinator, which is the first reachable owner.
+    /// Returns the position of the coordinator.
     pub(super) fn coordinator(&self) -> u8 {
-        self.alive.trailing_zeros() as u8
+        self.coordinator
     }
 
     pub(super) fn member(&self, position: u8) -> MemberIndex {

@@ -214,6 +214,9 @@ impl Core {
     /// peer can learn of them.
     #[inline]
     pub(super) fn end_turn(&mut self, turn: &mut TurnState<'_>) {
+        if !self.attempts.is_empty() {
+            self.attempts.end(&mut turn.out[turn.first_action_index..]);
+        }
         if self.output.uses_wal {
             self.table.get_mut().evict();
         } else if turn.has_batch {

@@ -4,13 +4,15 @@
 //!
 //! 1. It waits for its turn in the [`pipeline`] of its connection.
 //! 2. [`route`] finds its coordinator, and forwards it if that is another node.
-//! 3. [`read`] answers a read once this node has the writes of a quorum. [`mod@write`] applies a write and sends its delta.
+//! 3. [`read`] answers a read once this node has the writes of a quorum. [`mod@write`] applies a write and sends its delta,
+//!    once the other owners have [handed the partition over](handover).
 //! 4. A write or a forwarded request waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
 //! 5. [`pending`] counts the responses, and answers once the quorum is reached, impossible or timed out.
 
 mod catch_up;
 mod explain;
 mod fast;
+mod handover;
 mod hedge;
 mod long;
 mod pending;
@@ -19,6 +21,7 @@ mod read;
 mod retry;
 mod route;
 mod terms;
+mod unflushed;
 mod whole_partition;
 mod write;
 
@@ -27,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::read::MergedRead;
+use crate::core::coordinate::unflushed::UnflushedAnswer;
 use crate::core::read_budget::Reservation;
 use crate::core::{Core, Durability, Origin, TurnState};
 use crate::id::{NodeId, PartitionId};
@@ -37,10 +41,12 @@ use crate::quorum::{AckLevel, Locality, Nodes, Part, QuorumCounts, QuorumKind, Q
 
 pub use fast::Brief;
 pub(super) use fast::{Caller, Queue};
+pub(super) use handover::Handovers;
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use pipeline::Pipelines;
 pub(super) use read::WriteBack;
+pub(super) use retry::{Attempts, SentWrites};
 pub(super) use route::OldRoute;
 pub(super) use terms::Terms;
 pub(super) use write::CALL_BYTES_PER_RECORD;
@@ -51,6 +57,8 @@ pub(super) struct PendingRequest {
     /// The client or node that gets the answer.
     origin: Origin,
     deadline_ms: u64,
+    /// Whether it is a client's forwarded request with the default timeout, which gets more time if its coordinator fails.
+    may_wait_longer: bool,
     partition: PartitionId,
     required_quorum: QuorumCounts,
     /// The nodes that have acknowledged or answered.
@@ -92,6 +100,7 @@ enum Awaited {
         /// The time until which an answer is awaited after the node became unreachable (`route/changes.rs`), even if it is
         /// reachable again by then.
         grace_until_ms: Option<u64>,
+        unflushed: Option<Box<UnflushedAnswer>>,
     },
 }
 
@@ -130,6 +139,7 @@ impl Task {
         PendingRequest {
             origin,
             deadline_ms,
+            may_wait_longer: false,
             partition,
             required_quorum,
             receipt: Receipt::default(),
@@ -179,8 +189,13 @@ impl Core {
     }
 
     /// Executes a write, or a request that has no quorum left to wait for.
-    fn execute(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request) {
+    fn execute(&mut self, turn: &mut TurnState<'_>, mut task: Task, request: Request) {
         let Task { origin, partition, .. } = task;
+        // The first attempt is recognized by the retry's entries. So the retry skips none, and is dated after it.
+        if self.attempts.is_retry(origin) {
+            task.exposure = Exposure::Events;
+            self.pass_owners_clocks(turn.now);
+        }
         // The answer may show the client any dot minted so far.
         if task.exposure == Exposure::Events
             && let Some(local) = self.partitions.get(partition)
@@ -260,6 +275,12 @@ impl Core {
             Some(timeout_ms) => u64::from(timeout_ms),
             None => self.settings.timeout_ms,
         }
+    }
+
+    /// Returns whether a request is a client's, with the default timeout. Noticing a failed node takes most of that, so it gets more.
+    #[inline]
+    fn may_wait_longer(&self, origin: Origin, request: &Request) -> bool {
+        matches!(origin, Origin::Client(_)) && self.timeout_ms(request) == self.settings.timeout_ms
     }
 
     /// Returns the nodes that could take part: reachable owners, stand-ins for the others, and this node.

@@ -4,7 +4,7 @@
 //! seen before that batch is on disk is [deferred](Core::defer) under its number, and released when the shell
 //! [reports the flush](Core::on_flushed). [`Core::awaited_batch`] decides what has to wait.
 
-use crate::core::{Action, Core, Durability, Reservation, TurnState};
+use crate::core::{Action, Core, Durability, Reservation, TICK_MS, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Page, Ticket};
 use crate::operation::OwnerReport;
@@ -12,6 +12,9 @@ use crate::pack::bundle::Reply;
 use crate::partition::Partition;
 use crate::quorum::AckLevel;
 use crate::store::BatchSeq;
+
+/// After this time without a flush, further messages that would wait for one are dropped, so that they do not fill the memory.
+const HANGING_DISK_MS: u64 = 30_000;
 
 /// An action or acknowledgement that waits for a batch to be flushed.
 #[derive(Debug)]
@@ -40,6 +43,7 @@ impl Core {
     /// Releases everything that has waited for this batch or an earlier one, in the order of the batches.
     pub(super) fn on_flushed(&mut self, turn: &mut TurnState<'_>, seq: BatchSeq) {
         self.flushed_batch = self.flushed_batch.max(seq);
+        self.ticks_without_flush = 0;
         let later = self.awaiting_flush.split_off(&BatchSeq(seq.0 + 1));
         let flushed = std::mem::replace(&mut self.awaiting_flush, later);
         for deferred in flushed.into_values().flatten() {
@@ -103,6 +107,10 @@ impl Core {
     /// Keeps an item until a batch is flushed.
     pub(super) fn defer(&mut self, until: BatchSeq, deferred: Deferred) {
         assert!(self.flushed_batch < until && until <= self.last_batch, "only a batch in flight is ever flushed");
+        let is_message = matches!(deferred, Deferred::Action(Action::Send(..), _) | Deferred::Reply { .. });
+        if is_message && self.ticks_without_flush * TICK_MS > self.settings.timeout_ms.max(HANGING_DISK_MS) {
+            return;
+        }
         // Usually one item waits per batch, and the default capacity of four exceeds the allocator's fast size classes.
         self.awaiting_flush.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(deferred);
     }

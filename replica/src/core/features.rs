@@ -27,6 +27,7 @@ impl Core {
     pub fn use_capabilities(&mut self, common: Capabilities) {
         self.send_patches(common.has(Capabilities::PATCHES));
         self.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
+        self.handovers.is_enabled = common.has(Capabilities::HANDOVERS);
         self.set_moves_keys(common.has(Capabilities::LIVE_MOVES));
     }
 }

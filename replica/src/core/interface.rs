@@ -44,9 +44,11 @@ pub enum RetryPolicy {
     Never,
     /// Retry if the coordinator's process has exited ([`Event::Ended`]) and the write is under 32 KiB. If the shell
     /// sends an event's messages before it stores the batch, that node has stored nothing that it did not send.
+    /// Among nodes with [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS), the first attempt is cancelled, so
+    /// any write that may be repeated is also retried if its coordinator is silent.
     IfEnded,
     /// Retry whenever the coordinator becomes unreachable. It may have stored the write without sending it. If it
-    /// returns, a value that was overwritten or removed since then reappears.
+    /// returns, a value that was overwritten or removed since then reappears, unless the attempt is cancelled.
     IfGone,
 }
 

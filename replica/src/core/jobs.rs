@@ -17,12 +17,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use crate::core::checkpoint::take_edits;
 use crate::core::{Action, Core, Event, Now, TurnState};
 use crate::id::{Actor, NodeId, PartitionId};
-use crate::layout::View;
 use crate::message::Message;
 use crate::operation::Failure;
 use crate::partition::Partition;
@@ -115,7 +113,7 @@ pub struct JobOutcome {
 struct RunningJob {
     actor_at_start: Actor,
     /// The members, owners and liveness when the work began. If they change, its result is discarded.
-    view_at_start: Option<Arc<View>>,
+    view_at_start: u64,
     last_batch_at_start: BatchSeq,
     /// The messages and requests that wait for the partition, with their arrival times.
     queued_events: Vec<(Event, u64)>,
@@ -152,6 +150,7 @@ impl Jobs {
         use Message::{DeltaHeld, DeltaRefused, DeltaWaiting, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
         if self.running.is_empty()
             || !self.is_busy(message.partition())
+            || matches!(&message, Message::Handover(_, message) if message.is_answer())
             || matches!(
                 message,
                 Message::Bundle(_)
@@ -230,7 +229,7 @@ impl Core {
         let local = self.partitions.get_mut(partition)?;
         let running = RunningJob {
             actor_at_start: self.me,
-            view_at_start: self.view.clone(),
+            view_at_start: self.view_count,
             last_batch_at_start: local.last_batch,
             queued_events: Vec::new(),
         };
@@ -241,7 +240,7 @@ impl Core {
     /// Returns whether nothing that a job's result depends on has changed since the partition was reserved.
     pub(super) fn is_reservation_valid(&self, partition: PartitionId) -> bool {
         self.jobs.running.get(&partition).is_some_and(|running| {
-            running.view_at_start.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
+            running.view_at_start == self.view_count
                 && (running.actor_at_start, running.last_batch_at_start) == (self.me, self.last_batch_of(partition))
                 && !self.needs_incarnation
         })

@@ -56,6 +56,16 @@ impl Core {
             Message::ForwardWrite(ticket, request) => {
                 self.on_request(turn, Caller::CountsAcks(origin(ticket)), Box::new(request), None);
             }
+            Message::ForwardAgain(ticket, request, history) => {
+                let is_detour = history.is_detour;
+                self.note_history(turn.now.mono_ms, origin(ticket), &request, *history);
+                if is_detour {
+                    self.on_detour(turn, from, ticket, request);
+                } else {
+                    self.on_request(turn, Caller::Answer(origin(ticket)), Box::new(request), None);
+                }
+            }
+            Message::Handover(_, message) => self.on_handover(turn, from, partition, *message),
             Message::Term(_, message) => self.on_term_message(turn, from, partition, *message),
             Message::Detour(ticket, request) => self.on_detour(turn, from, ticket, request),
             Message::Bundle(bundle) => {

@@ -81,6 +81,9 @@ impl Core {
             _ => None,
         };
 
+        if !self.has_room_for_delta(&changes, unmet_needs.is_some()) {
+            return self.refuse_delta(turn, partition, ack);
+        }
         // A stand-in keeps writes for absent owners only up to a limit.
         let hint_bytes = if self.is_replica(partition) { 0 } else { estimated_bytes(&changes) };
         if hint_bytes > 0 && hint_bytes > self.free_hint_bytes() {

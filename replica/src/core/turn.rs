@@ -82,10 +82,9 @@ impl Turn<'_> {
     pub fn submit(&mut self, id: RequestId, request: Box<Request>) {
         let Self { core, state } = self;
         core.note_time(state.now);
-        let first_action_index = state.out.len();
         let partition = request.partition;
         core.on_request(state, Caller::Brief(id), request, None);
-        core.end_event(state, Some(partition), first_action_index);
+        core.end_event(state, Some(partition));
     }
 
     /// Handles the items of a bundle, up to the first that needs more than the usual steps. Returns the message that
@@ -101,10 +100,9 @@ impl Turn<'_> {
         admits: &mut dyn FnMut(PartitionId, &[u8], bool) -> bool,
     ) -> Option<Message> {
         let Self { core, state } = self;
-        let first_action_index = state.out.len();
         core.note_time(state.now);
         let message = core.receive_items(state, from, items, waited_ms, admits);
-        core.end_event(state, None, first_action_index);
+        core.end_event(state, None);
         message
     }
 

@@ -9,8 +9,8 @@ use crate::message::claims::{DepartedNode, Roster};
 use crate::partition::{Partition, PartitionView};
 
 impl Core {
-    /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
-    pub(super) fn on_process_pause(&mut self, now_ms: u64) {
+    /// Marks owned partitions as stale after a time in which other nodes may have taken writes without this one.
+    pub(super) fn mark_stale(&mut self, now_ms: u64) {
         let Some(view) = &self.view else { return };
         for local in self.partitions.iter_mut() {
             let serving = &view.replicas(local.id).serving;
@@ -25,6 +25,30 @@ impl Core {
 
     pub(super) fn on_view(&mut self, turn: &mut TurnState<'_>, view: Arc<View>) {
         self.leave_fast_path(turn);
+        let before = self.view.replace(Arc::clone(&view));
+        self.update_bundle_routes();
+        if before.as_ref().is_none_or(|before| !view.differs_only_in_conditions(before)) {
+            self.view_count += 1;
+            self.apply_membership(turn, before.as_deref(), &view);
+        }
+        if let Some(before) = before {
+            if view.conditions.absences != before.conditions.absences {
+                self.handovers.lapse();
+                self.handovers.bypassed_at_ms = Some(turn.now.mono_ms);
+            }
+            // It may have refused deltas.
+            if before.is_impaired(view.me) && !view.is_impaired(view.me) {
+                self.mark_stale(turn.now.mono_ms);
+            }
+            self.await_old_routes(turn, &before, &view);
+            self.hedges.forget_shown(&before, &view);
+        }
+        self.reevaluate_pending(turn);
+        self.begin_pipeline_round(turn);
+    }
+
+    /// Applies a change of the members, the owners or the live nodes.
+    fn apply_membership(&mut self, turn: &mut TurnState<'_>, before: Option<&View>, view: &View) {
         let me = self.me.node;
         let incarnations: BTreeMap<_, _> =
             view.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
@@ -47,11 +71,9 @@ impl Core {
         let is_only_owner = |id| view.replicas(id).serving == [me] && view.replicas(id).owners_with_lost() == 1;
         let has_others = |local: &Partition| local.has_other_replicas() || !is_only_owner(local.id);
         self.is_only_node = view.is_alone() && !self.partitions.iter().any(has_others);
-        let before = self.view.replace(Arc::clone(&view));
-        self.update_bundle_routes();
         self.update_recording();
         let liveness_changed = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
-        self.update_previous_owners(turn, before.as_deref(), &view);
+        self.update_previous_owners(turn, before, view);
         self.repairs_in_flight.retain_nodes(|node| view.alive.contains(node));
         let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.has_skipped_since(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
@@ -62,6 +84,10 @@ impl Core {
                 self.terms.end(partition);
             } else if before.as_ref().is_some_and(|before| before.placement != view.placement) {
                 self.terms.end(partition);
+            }
+            // Owners that this node did not know of have granted it nothing.
+            if were.is_none_or(|were| were.serving != replicas.serving) {
+                self.handovers.lapse_in(partition);
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {
@@ -78,7 +104,7 @@ impl Core {
             }
             if let Some(local) = self.partitions.get_mut(partition) {
                 let is_serving = serves && !self.partitions_to_bootstrap.contains(&partition);
-                local.update_min_copies(&view, is_serving, has_skipped);
+                local.update_min_copies(view, is_serving, has_skipped);
                 local.catch_up.is_eager |= !is_serving;
                 if is_serving && !were.is_some_and(|were| were.serving.contains(&me)) {
                     local.try_end_eager();
@@ -96,17 +122,12 @@ impl Core {
                 && may_miss_writes
                 && let Some(local) = self.partitions.get_mut(partition)
             {
+                self.handovers.lapse_in(partition);
                 local.catch_up.may_be_stale = true;
                 local.catch_up.resumed_at_ms =
                     local.catch_up.resumed_at_ms.or(before.is_none().then_some(turn.now.mono_ms));
             }
         }
         self.partitions_without_hint_room.retain(|partition| view.coordinator(*partition).is_none());
-        if let Some(before) = before {
-            self.await_old_routes(turn, &before, &view);
-            self.hedges.forget_shown(&before, &view);
-        }
-        self.reevaluate_pending(turn);
-        self.begin_pipeline_round(turn);
     }
 }

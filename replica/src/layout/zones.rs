@@ -69,8 +69,8 @@ impl View {
     }
 
     fn nearest_replicas(&self, all: &Arc<Replicas>) -> Arc<Replicas> {
-        let live = || all.serving.iter().filter(|node| self.alive.contains(node));
-        let nearest = live().find(|node| !self.is_remote(**node)).or(live().next());
+        let live = all.serving.iter().filter(|node| self.alive.contains(node));
+        let nearest = live.min_by_key(|node| (self.has_stepped_aside(**node), self.is_remote(**node)));
         match nearest.and_then(|node| self.zones.zone_by_node.get(node)) {
             Some(zone) => Arc::new(all.within_zone(zone, |node| self.zone(*node) == &**zone)),
             None => Arc::clone(all),
@@ -113,7 +113,9 @@ impl View {
     /// Returns the coordinator of this node's requests of a locality.
     #[must_use]
     pub fn coordinator_for(&self, partition: PartitionId, locality: Locality) -> Option<NodeId> {
-        self.replicas_for(partition, locality).serving.iter().copied().find(|node| self.alive.contains(node))
+        let serving = &self.replicas_for(partition, locality).serving;
+        let live = || serving.iter().copied().filter(|node| self.alive.contains(node));
+        live().find(|node| !self.is_passed_over(*node)).or_else(|| live().next())
     }
 
     /// Returns whether a majority of the owners that take part in this node's requests of a locality is reachable.

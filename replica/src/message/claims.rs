@@ -108,6 +108,7 @@ impl Message {
             Message::Forward(_, request)
             | Message::ForwardRead(_, request, _)
             | Message::ForwardWithClock(_, request, _)
+            | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
             | Message::Detour(_, request) => {
                 // The clock of a session or a forwarder needs no check: it is only waited for, and never stored.
@@ -161,6 +162,7 @@ impl Message {
             | Message::Close(..)
             | Message::MustStream(..)
             | Message::Term(..)
+            | Message::Handover(..)
             | Message::Unreadable(..)
             | Message::WhoMayOwn(..)
             | Message::MayOwn(..)

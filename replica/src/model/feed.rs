@@ -13,6 +13,14 @@ pub(crate) const MARKER: &[u8] = b"\xff\x00dotns\xfe\xff";
 /// The hidden key with a partition's [retractions](crate::Retraction). It is no feed, and its size counts towards no limit: a removal must make room.
 pub(crate) const RETRACTIONS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0removed";
 
+/// The hidden key with a partition's cancelled attempts of writes. It is no feed either.
+pub(crate) const CANCELLATIONS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0cancelled";
+
+#[inline]
+pub(crate) fn is_feed(key: &[u8]) -> bool {
+    is_hidden(key) && key != RETRACTIONS && key != CANCELLATIONS
+}
+
 pub(crate) fn key_of(prefix: &[u8]) -> Vec<u8> {
     [MARKER, prefix].concat()
 }

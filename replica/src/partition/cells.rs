@@ -291,8 +291,10 @@ impl Partition {
         }
         open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
-        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) && open.key != feed::RETRACTIONS {
+        if cell.id.kind == CellKind::Note && feed::is_feed(&open.key) {
             self.reindex_feed_entry(txn, (&open.key, &cell.id.name), &path, &cell.state);
+        } else if cell.id.kind == CellKind::Note && keep && open.key == feed::CANCELLATIONS {
+            self.cancellations.get_or_insert_default().new_names.push(cell.id.name.clone());
         }
         open.size_delta_bytes -= cell.old_bytes;
         match (keep, cell.is_stored) {

@@ -40,6 +40,15 @@ impl Partition {
         Ok(())
     }
 
+    fn dots_of_notes(&self, txn: &Txn<'_>, hidden_key: &[u8]) -> Result<Context, Failure> {
+        let mut dots = Context::new();
+        self.walk(txn, hidden_key, CellKind::Note, Start::First, &mut |_, cell| {
+            dots.extend(cell.live.dots().copied());
+            ControlFlow::Continue(())
+        })?;
+        Ok(dots)
+    }
+
     /// Removes everything in the partition in one event. That becomes the floor of its feeds, so that their readers start again.
     fn clear_all(&mut self, txn: &mut Txn<'_>, pending: &mut PendingWrite) -> Result<(), Failure> {
         // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
@@ -61,14 +70,13 @@ impl Partition {
             }
             resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
         }
+        if self.cancellations.is_some() {
+            // The first attempt of a retried write must not bring its key back.
+            seen = seen.minus(&self.dots_of_notes(txn, feed::CANCELLATIONS)?);
+        }
         if is_cut_off {
             // The copies of what was removed earlier must still go.
-            let mut kept = Context::new();
-            self.walk(txn, feed::RETRACTIONS, CellKind::Note, Start::First, &mut |_, cell| {
-                kept.extend(cell.live.dots().copied());
-                ControlFlow::Continue(())
-            })?;
-            seen = seen.minus(&kept);
+            seen = seen.minus(&self.dots_of_notes(txn, feed::RETRACTIONS)?);
         } else {
             self.note_unrecorded_removal();
         }

@@ -194,6 +194,7 @@ impl World<'_> {
             return self.crash(n);
         }
         if self.nodes[n].disk.sync(upto) {
+            self.nodes[n].unsynced_ms.retain(|(seq, _)| *seq > upto);
             self.core_event(n, Event::Flushed(upto));
         } else {
             self.count(Fault::FullDisk);

@@ -75,6 +75,9 @@ impl World<'_> {
             }
             return;
         };
+        if self.sick.is_some() {
+            return self.send_in_order((from, to), packet);
+        }
         if self.network.is_blocked(from, to) {
             return self.maybe_time_out(from, to);
         }
@@ -89,7 +92,10 @@ impl World<'_> {
         }
         // No transport duplicates a forwarded request: it travels on one connection.
         let is_forward = |message: &Message| {
-            matches!(message, Message::Forward(..) | Message::ForwardWrite(..) | Message::Detour(..))
+            matches!(
+                message,
+                Message::Forward(..) | Message::ForwardWrite(..) | Message::Detour(..) | Message::ForwardAgain(..)
+            )
         };
         let sender = self.nodes[from].id;
         let can_duplicate =

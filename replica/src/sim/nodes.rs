@@ -9,7 +9,7 @@ use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, Wor
 use crate::wal::Changes;
 use crate::{
     Action, BatchSeq, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability,
-    Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId,
+    Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PING_MS, PartitionId,
     PartitionSet, Presence, Request, Settings, TICK_MS,
 };
 
@@ -64,6 +64,7 @@ impl World<'_> {
         self.check_unique_actor(n);
         self.schedule_in(1..TICK_MS, SimEvent::Tick(self.boot(n)));
         self.schedule_in(1..HEARTBEAT_MS, SimEvent::Heartbeat(self.boot(n)));
+        self.schedule_in(1..PING_MS, SimEvent::Ping(self.boot(n)));
         if must_discover {
             self.schedule_in(1..1_500, SimEvent::Discover(self.boot(n)));
         }
@@ -76,6 +77,14 @@ impl World<'_> {
 
     /// The settings of a node's current boot.
     fn settings(&self, n: usize) -> Settings {
+        if self.sick.is_some() {
+            return Settings {
+                durability: self.durability,
+                verify_every_ms: 500,
+                over_after_ms: 0,
+                ..Settings::default()
+            };
+        }
         let boots = self.nodes[n].boot_id as usize;
         let durability = match self.plan.sabotage {
             Some(Sabotage::AnswerUnflushed) => Durability::Applied,
@@ -137,6 +146,7 @@ impl World<'_> {
         node.boot_id += 1;
         node.queued_events.clear();
         node.pending_clears.clear();
+        node.unsynced_ms.clear();
         node.fetched_dots = Context::new();
         node.busy_until_ms = 0;
         node.is_due_scheduled = false;
@@ -240,7 +250,8 @@ impl World<'_> {
             self.write(n, seq, batch);
         }
         for action in &actions {
-            if let Action::Send(_, message) = action {
+            if let Action::Send(to, message) = action {
+                self.nodes[n].used_links.insert(*to);
                 self.coverage.count_sent(self.nodes[n].id, message);
                 // A read of this turn can show a write whose bundle leaves only after the answer.
                 for message in unbundled(self.nodes[n].id, message).iter() {
@@ -279,7 +290,10 @@ impl World<'_> {
             }
             Event::Peer(
                 _,
-                Message::Forward(_, request) | Message::ForwardWrite(_, request) | Message::Detour(_, request),
+                Message::Forward(_, request)
+                | Message::ForwardWrite(_, request)
+                | Message::Detour(_, request)
+                | Message::ForwardAgain(_, request, _),
             ) if clears(request) => {
                 let until_ms = &mut self.nodes[n].forwarded_clear_until_ms;
                 *until_ms = (self.now_ms + request.timeout_ms.map_or(0, u64::from)).max(*until_ms);
@@ -325,7 +339,9 @@ impl World<'_> {
             // which keeps all that they have written.
             self.nodes[n].disk.keep_unsynced();
         }
-        let busy = if self.rng.percent(5) { self.rng.between(50, 1_500) } else { 0 };
+        self.nodes[n].unsynced_ms.push_back((seq, self.now_ms));
+        let is_busy = self.has_slow_disk(n) || (self.sick.is_none() && self.rng.percent(5));
+        let busy = if is_busy { self.rng.between(50, 1_500) } else { 0 };
         let start_ms = self.now_ms.max(self.nodes[n].faults.sync_stall_until_ms);
         let done = start_ms + self.rng.between(1, 20) + busy;
         self.schedule(done, SimEvent::Sync(self.boot(n), seq));

@@ -19,8 +19,8 @@ macro_rules! with_table {
                 /// 1: conditional commands (SET NX, pops, INCR, scripts, transactions) need a majority of the owners, so a
                 /// lock has one holder. 0: they use the coordinator's copy, except in CONDITIONAL buckets.
                 conditional_quorum: Switch, "0|1", 0, 0..=1;
-                /// Resend a retryable write to the next owner if its coordinator fails. 0: never. 1: if the
-                /// coordinator's process has exited. 2: also if it is unresponsive or cut off, although it may come
+                /// Resend a retryable write to the next owner if its coordinator fails. 0: never. 1: if it has exited or is
+                /// silent. Beside a release before 0.5.0, only if it has exited. 2: always, although such a release may come
                 /// back with the first copy of the write.
                 retry_writes: Count, "0|1|2", 1, 0..=2;
                 /// For a transaction with keys in several slots of a cluster. 2: it gathers them as a script does, and is

@@ -219,12 +219,14 @@ fn register_health(registry: &mut Registry, node: &Node) {
         ConstGauge::new(node.clock.error_ms() as f64 / 1_000.0),
     );
     let readiness = Readiness::of(node);
+    let has_slow_disk = node.view().condition(node.id) == Some(replica::Condition::SlowDisk);
     let failing_tasks = node.tasks.all().values().filter(|task| task.error.is_some()).count();
     for (name, help, value) in [
         ("ready", "1 if this node can serve its default requests", readiness.is_ready.into()),
         ("partitions_without_majority", "Partitions with too few reachable owners", readiness.without_majority),
         ("unacknowledged_losses", "Losses of data that no peer has repaired", node.storage.losses.all().len()),
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
+        ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),
         ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
     ] {
         gauge(registry, name, help, value as u64);

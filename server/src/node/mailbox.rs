@@ -72,6 +72,8 @@ pub enum ToWorker {
     HandOver(oneshot::Sender<()>),
     /// The node is about to stop: leave coordination to the next owners, and signal once the last deltas are sent.
     StopCoordinating(oneshot::Sender<()>),
+    /// Reports when no other node needs this worker any more.
+    AwaitSuccessors(oneshot::Sender<()>),
     /// One of many requests of a command that runs outside a worker's turn.
     AskWithin {
         /// The request.

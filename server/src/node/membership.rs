@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use replica::{Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, View};
 
-use crate::node::Node;
 use crate::node::holdings::PartitionChanges;
 use crate::node::mailbox::ToWorker;
 use crate::node::zones::ZoneLags;
+use crate::node::{Node, conditions};
 use crate::peer::PeerFrame;
 use crate::storage::disk;
 use crate::storage::engine::EngineError;
@@ -200,6 +200,13 @@ impl Node {
 
     fn publish_view(&self, view: Arc<View>, decisions: &Decisions) {
         let before = self.assume_view(Arc::clone(&view));
+        conditions::log_changes(&before, &view);
+        if view.differs_only_in_conditions(&before) {
+            if PartitionId::all().any(|partition| view.coordinator(partition) != before.coordinator(partition)) {
+                self.wake_feed_readers();
+            }
+            return self.send_to_workers(&Event::View(view));
+        }
         if before.members != view.members && !self.is_yet_to_join() {
             if before.members.are_yet_to_join() {
                 // Metadata from when the node was alone must not reach the others at its next start.

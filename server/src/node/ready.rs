@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replica::{Locality, PartitionId, Replicas};
+use replica::{Capabilities, Locality, PartitionId, Replicas};
 
 use crate::config::Setting;
 use crate::node::Node;
@@ -14,6 +14,9 @@ pub(crate) const CONTACT_POLL_TIME: Duration = Duration::from_millis(5);
 
 /// How long a joined node waits for the cluster metadata, and how often it logs that it is waiting.
 const METADATA_WAIT_MS: u64 = 10_000;
+
+/// How long a starting node waits for the first heartbeat of a member that it is connected to.
+const CONNECTING_WAIT_MS: u64 = 5_000;
 
 /// The conditions under which a node should be sent clients.
 pub(crate) struct Readiness {
@@ -42,7 +45,10 @@ impl Readiness {
         let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();
         // The other members may have moved, or this release may be unable to talk to them.
         let was_always_isolated = is_isolated && !node.membership.has_met_member.load(Ordering::Relaxed);
-        let is_ready = !was_always_isolated && !node.pause.is_stopped() && PartitionId::all().all(is_served);
+        let is_ready = !was_always_isolated
+            && !node.pause.is_stopped()
+            && !view.has_stepped_aside(node.id)
+            && PartitionId::all().all(is_served);
         let serves_its_zone = is_ready && locality == Locality::Zone && view.has_zones();
         Self { is_ready, bootstrapping, without_majority, is_isolated, serves_its_zone }
     }
@@ -70,9 +76,14 @@ pub(crate) async fn wait_for_contact(node: &Node) {
         knows_others && view.members.current().all(|(other, _)| view.alive.contains(other))
     };
     // Loading the data may have taken longer than the wait.
-    let deadline_ms = node.now_ms() + replica::SILENCE_MS;
+    let began_ms = node.now_ms();
+    let may_wait = || {
+        // A member that has completed a handshake is running, and coordinates this node's keys.
+        let is_connecting = !node.peers.having(Capabilities::HANDOVERS).is_subset(&node.view().alive);
+        node.now_ms() < began_ms + if is_connecting { CONNECTING_WAIT_MS } else { replica::SILENCE_MS }
+    };
     // Writes to a node that a peer objects to would be lost.
-    while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < deadline_ms) {
+    while node.peers.is_objected_to() || (!is_in_contact() && may_wait()) {
         tokio::time::sleep(CONTACT_POLL_TIME).await;
     }
 }

@@ -83,6 +83,10 @@ struct State {
     is_up: AtomicBool,
     /// The capabilities that both nodes have, while connected.
     capabilities: AtomicU64,
+    /// Whether the peer lacked [`Capabilities::HANDOVERS`] when it was last connected.
+    lacks_handovers: AtomicBool,
+    /// Whether a worker has sent the peer a message since the last round of pings.
+    is_in_use: AtomicBool,
     /// Whether the peer is in another zone.
     is_remote: AtomicBool,
     /// Whether the connection needs no heartbeats while it is idle.
@@ -115,6 +119,14 @@ impl LaneSender {
         Capabilities(self.state.capabilities.load(Ordering::Relaxed))
     }
 
+    pub(super) fn lacks_handovers(&self) -> bool {
+        self.state.lacks_handovers.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn take_use(&self) -> bool {
+        self.state.is_in_use.swap(false, Ordering::Relaxed)
+    }
+
     pub(super) fn classify(&self, is_remote: bool, may_be_quiet: bool) {
         self.state.is_remote.store(is_remote, Ordering::Relaxed);
         self.state.may_be_quiet.store(may_be_quiet, Ordering::Relaxed);
@@ -132,6 +144,9 @@ impl LaneSender {
         let len = bytes.len() + FRAME_OVERHEAD_BYTES;
         if !self.state.is_up.load(Ordering::Relaxed) {
             return true;
+        }
+        if messages > 0 {
+            self.state.is_in_use.store(true, Ordering::Relaxed);
         }
         // Gossip is exempt from the byte limit: a silent node is considered down.
         if !is_gossip && self.state.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
@@ -177,6 +192,9 @@ impl LaneQueue {
     pub(crate) fn set_connected(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.state.capabilities.store(capabilities.0, Ordering::Relaxed);
+        if other.is_some() {
+            self.state.lacks_handovers.store(!capabilities.has(Capabilities::HANDOVERS), Ordering::Relaxed);
+        }
         self.state.release(std::mem::take(&mut self.pending).bytes());
         while let Ok(frame) = self.queue.try_recv() {
             self.state.release(frame.size());

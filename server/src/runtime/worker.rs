@@ -315,11 +315,19 @@ impl Worker {
         }
     }
 
-    /// Returns the disk backlog if it is over the limit.
+    fn is_backlog_full(&self) -> bool {
+        self.backlog_bytes as u64 > self.node.config.backlog_bytes.get() / self.node.workers() as u64
+    }
+
+    /// Returns the disk backlog if writes are refused for it. A node that has stepped aside passes them on instead.
     fn excess_backlog(&self) -> Option<u64> {
-        let backlog = self.backlog_bytes as u64;
-        let limit = self.node.config.backlog_bytes.get();
-        (backlog > limit / self.node.workers() as u64).then_some(backlog)
+        let is_refused = self.is_backlog_full() && !self.can_pass_writes_on();
+        is_refused.then_some(self.backlog_bytes as u64)
+    }
+
+    fn can_pass_writes_on(&self) -> bool {
+        let view = self.node.view();
+        view.has_stepped_aside(self.node.id) && view.members.replicas() > 1
     }
 
     fn must_defer(&self) -> bool {
@@ -517,13 +525,16 @@ impl WorkerRef {
             let mut shard = worker.shards.lock(worker.index);
             let is_behind = shard.submit_wal(worker.index, &worker.node);
             worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
+            let is_busy = worker.is_backlog_full();
+            // Peers wait for a node that is briefly behind. One that has stepped aside refuses their deltas, and catches up later.
+            let refuses_deltas = (is_busy || is_behind) && worker.can_pass_writes_on();
+            shard.core.set_has_room(!refuses_deltas);
             drop(shard);
             if worker.node.awaits_eviction() {
                 worker.node.memory.eviction_needed.notify_one();
             }
-            let is_busy = worker.excess_backlog().is_some();
             worker.node.set_busy(worker.index, is_busy);
-            if !is_busy && !is_behind {
+            if refuses_deltas || (!is_busy && !is_behind) {
                 worker.credit_guards.clear();
             }
         }

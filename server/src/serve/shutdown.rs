@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use replica::{ClusterAction, Gossip, LAST_WORDS_MS};
+use replica::{Capabilities, ClusterAction, Condition, Gossip, LAST_WORDS_MS};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
@@ -76,6 +76,9 @@ impl Node {
 /// How often the connections are counted.
 const POLL_TIME: Duration = Duration::from_millis(5);
 
+/// The longest wait for a member that is reachable, but does not confirm the handover.
+const HANDOVER_TIME: Duration = Duration::from_secs(10);
+
 /// How many times the peers are told that the node is leaving, while it answers their forwarded requests.
 const LEAVE_NOTICES: u32 = 5;
 
@@ -100,16 +103,35 @@ pub(crate) async fn run(node: &Arc<Node>) {
     if left > 0 {
         tracing::warn!(connections = left, took_ms, "some connections did not finish within --drain-ms");
     }
+    let has_handed_over = hand_over(node).await;
     stop_coordinating(node).await;
     node.drain.stage.send_replace(Stage::Leaving);
-    // Repeat it: a busy peer may miss a single notice.
+    // Earlier releases confirm nothing, so they get several notices and some time.
     for _ in 0..LEAVE_NOTICES {
-        if announce_leaving(node) {
+        if announce_leaving(node) || has_handed_over {
             return;
         }
         tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / LEAVE_NOTICES).await;
     }
     stop_coordinating(node).await;
+}
+
+/// Steps aside, and waits until the other members have confirmed that. Returns whether they have.
+async fn hand_over(node: &Arc<Node>) -> bool {
+    if !node.peers.common_capabilities().has(Capabilities::HANDOVERS) {
+        return false;
+    }
+    node.with_cluster(|cluster, now, out| cluster.set_condition(Some(Condition::Leaving), now, out));
+    let confirmations = (0..node.workers()).map(|worker| {
+        let (done, confirmed) = oneshot::channel();
+        node.send_to_worker(worker, ToWorker::AwaitSuccessors(done));
+        confirmed
+    });
+    let is_confirmed = tokio::time::timeout(HANDOVER_TIME, futures_util::future::join_all(confirmations)).await.is_ok();
+    if !is_confirmed {
+        tracing::warn!("some members have not confirmed the handover within {HANDOVER_TIME:?}");
+    }
+    is_confirmed
 }
 
 /// Has the workers forward all requests to the next owners, and briefly waits for those in flight.

@@ -4,6 +4,7 @@
 mod cluster;
 mod credentials;
 mod feeds;
+mod pings;
 mod quotas;
 mod renames;
 mod slots;
@@ -66,6 +67,7 @@ impl Task {
 /// Starts the tasks that never block, on the current runtime.
 pub(super) fn start_on_worker(node: &Arc<Node>) {
     spawn_local(cluster::send_heartbeats(Task::new("heartbeat", node)));
+    spawn_local(pings::run(Task::new("pings", node)));
     spawn_local(cluster::announce_partitions(Task::new("announce-partitions", node)));
     spawn_local(cluster::compare_clocks(Task::new("clocks", node)));
     spawn_local(cluster::announce_interests(Task::new("interests", node)));

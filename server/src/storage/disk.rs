@@ -23,7 +23,7 @@ use replica::BatchSeq;
 
 use crate::error::Error;
 use crate::storage::disk::checkpointer::Checkpointer;
-use crate::storage::disk::writer::Writer;
+use crate::storage::disk::writer::{Activity, Writer};
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
@@ -101,6 +101,7 @@ pub struct Disk {
     log: Option<Arc<Logged>>,
     /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
+    activity: Arc<Activity>,
 }
 
 /// Returns whether the records contain any user key.
@@ -135,9 +136,15 @@ impl Disk {
             log.clone().zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
         let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
         let syncs = Arc::clone(&writer.syncs);
+        let activity = Arc::clone(&writer.activity);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
         let thread = Arc::new(Mutex::new(Some(spawned.map_err(Error::Thread)?)));
-        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs })
+        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs, activity })
+    }
+
+    /// Returns how long the current write or sync of the log has taken so far.
+    pub(crate) fn current_wait(&self) -> std::time::Duration {
+        self.activity.elapsed()
     }
 
     /// Writes one record of the node's own, without waiting.

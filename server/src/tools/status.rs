@@ -114,6 +114,9 @@ impl Report<'_> {
             let all = nodes(self.layout).len();
             faults.push(format!("{} of {all} members are unreachable: {}", silent.len(), silent.join(", ")));
         }
+        if !self.info("disk_problems").is_empty() {
+            faults.push(self.info("disk_problems").to_owned());
+        }
         if self.info("damage_met") == "1" {
             faults.push(format!("{own} found damaged records: restart it to repair them"));
         }

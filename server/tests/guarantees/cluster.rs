@@ -391,6 +391,8 @@ impl Cluster {
                 self.coordinator = node;
                 self.times_ms.push(self.now_ms);
             }
+            // A write that has waited for its claim runs with the last grant.
+            self.is_request |= matches!(event, Event::Peer(_, Message::Handover(..)));
             let Replica { core, disk, .. } = &mut self.replicas[node];
             let mut turn = core.turn(now, &disk.store, &mut actions);
             if self.paths.bundles

@@ -55,6 +55,20 @@ fn killing_one_node_causes_no_errors_for_clients_of_the_others() {
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
 }
 
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn freezing_one_node_causes_no_errors_for_clients_of_the_others() {
+    let refused = errors_during(None, |node| {
+        for frozen_ms in [700, 3_000] {
+            node.signal("STOP");
+            std::thread::sleep(Duration::from_millis(frozen_ms));
+            node.signal("CONT");
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    });
+    assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
+}
+
 /// A node that had stored a write before it told of it would bring it back, beside the one that was repeated and removed.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]

@@ -50,12 +50,19 @@ impl Bundles {
         if count > MAX_REPLICAS {
             return None;
         }
+        let coordinator = view.coordinator(partition)?;
+        // Writes may have to wait then.
+        if view.is_overdue(coordinator) || view.bypasses_silent_owner(partition.into()) {
+            return None;
+        }
         let mut owners = Owners {
             members: Default::default(),
             count,
             own: replicas.serving.iter().position(|node| *node == view.me)? as u8,
             alive: 0,
             majority: replicas.majority(),
+            unimpaired: 0,
+            coordinator: replicas.serving.iter().position(|node| *node == coordinator)? as u8,
         };
         for (position, node) in replicas.serving.iter().enumerate() {
             owners.members[position] = self.index_of(*node)?;
@@ -64,6 +71,7 @@ impl Bundles {
                     return None;
                 }
                 owners.alive |= 1 << position;
+                owners.unimpaired += u8::from(!view.is_impaired(*node));
             }
         }
         let has_other = owners.is_alive(owners.own) && owners.alive.count_ones() > 1;

@@ -90,9 +90,13 @@ impl Core {
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
         !self.needs_incarnation
             && !self.is_leaving
+            && !self.has_stepped_aside()
             && !self.jobs.is_busy(partition)
             && self.can_be_read_now(partition)
-            && self.partitions.get(partition).is_some_and(|local| !local.catch_up.may_be_stale)
+            && self
+                .partitions
+                .get(partition)
+                .is_some_and(|local| !local.catch_up.may_be_stale && !local.has_due_cancellations())
             && (self.old_routes.is_empty() || !self.old_routes.contains_key(&partition.into()))
     }
 
@@ -111,7 +115,7 @@ impl Core {
         if request.session.is_some() {
             return None;
         }
-        if u32::from(needed) > owners.alive.count_ones() {
+        if needed > owners.unimpaired {
             return None;
         }
         // The queue counts owners regardless of their zones.
@@ -149,6 +153,10 @@ impl Core {
             return Err(request);
         }
         let coordinates = plan.owners.coordinator() == plan.owners.own || matches!(caller.origin(), Origin::Node(..));
+        if self.attempts.history(caller.origin()).is_some() || (coordinates && !self.may_execute_now(caller, &request))
+        {
+            return Err(request);
+        }
         match &request.operation {
             Operation::Write(write) if write::is_eligible(&request.key, write) => {
                 if coordinates && self.has_spare_dots(request.partition) {
@@ -163,6 +171,14 @@ impl Core {
             }
             _ => Err(request),
         }
+    }
+
+    /// Returns whether a write needs no step of a handover.
+    #[inline]
+    fn may_execute_now(&self, caller: Caller, request: &Request) -> bool {
+        self.handovers.holds(request.route())
+            && !self.is_cancelled(caller.origin())
+            && self.view.as_ref().is_some_and(|view| !self.awaits_ping(view, caller.origin(), request))
     }
 
     /// Returns whether this incarnation is far from the most dots that it may mint in a partition.

@@ -15,14 +15,12 @@ use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, PendingRequest};
 use crate::core::{Core, Origin, TurnState};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::Route;
 
-/// The most pending requests that are searched for a forwarded write.
-const MAX_PENDING_SEARCHED: usize = 512;
 /// The shortest delay before a read hedges.
 const MIN_DELAY_US: u64 = 2_000;
 /// The longest delay before a read hedges.
@@ -162,23 +160,38 @@ impl Core {
     pub(super) fn can_replace(&self, coordinator: NodeId, route: Route) -> bool {
         match self.partitions.get(route.partition).filter(|local| local.cluster.is_replica) {
             Some(local) => {
-                self.is_readable_owner(route.partition) && !local.catch_up.may_be_stale && !local.has_waiting()
+                let is_behind = local.catch_up.may_be_stale || local.has_waiting();
+                self.is_readable_owner(route.partition) && !is_behind && !self.has_stepped_aside()
             }
             None => self.other_owner(coordinator, route).is_some(),
         }
+    }
+
+    /// Returns whether reads should avoid a node.
+    #[inline]
+    pub(super) fn is_slow(&self, node: NodeId) -> bool {
+        self.hedges.is_slow(node)
+            || self.view.as_ref().is_some_and(|view| view.is_overdue(node) || view.has_stepped_aside(node))
+    }
+
+    /// Returns the first event of another node in a partition that this node knows nothing of.
+    pub(super) fn next_event_of(&self, node: NodeId, partition: PartitionId) -> Option<Dot> {
+        let actor = Actor { node, incarnation: self.view.as_ref()?.members.nodes.get(&node)?.incarnation };
+        let clocks = self.clock(partition).into_iter().chain(self.hedges.shown.get(&partition));
+        Some(Dot::new(actor, clocks.map(|clock| clock.max(&actor)).max()? + 1))
     }
 
     /// Returns the first reachable owner other than the coordinator, slow ones last.
     fn other_owner(&self, coordinator: NodeId, route: Route) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let others = view.replicas_on(route).serving.iter().filter(|it| **it != coordinator && view.alive.contains(it));
-        others.min_by_key(|node| self.hedges.is_slow(**node)).copied()
+        others.min_by_key(|node| self.is_slow(**node)).copied()
     }
 
     /// Returns the node that executes a client's read in place of a slow coordinator, if any does.
     #[inline]
     pub(super) fn bypass(&self, coordinator: NodeId, read: &mut Unstarted) -> Option<NextHop> {
-        let is_slow = read.barrier.is_hedged || self.hedges.is_slow(coordinator);
+        let is_slow = read.barrier.is_hedged || self.is_slow(coordinator);
         if !is_slow || !self.may_bypass(coordinator, read.caller.origin(), &read.request) {
             return None;
         }
@@ -202,27 +215,6 @@ impl Core {
             }
         }
         !self.has_forwarded_write(origin, partition)
-    }
-
-    /// Returns whether a forwarded write of this sender's connection has produced neither an answer nor a delta yet.
-    fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
-        let number = usize::from(partition.number());
-        if self.last_write_forwarded[number] == Ticket::NOBODY {
-            return false;
-        }
-        let is_of_connection = |other: Origin| self.pipelines.source_of(other) == self.pipelines.source_of(origin);
-        let is_forwarded_write = |pending: &PendingRequest| {
-            pending.partition == partition
-                && matches!(pending.awaited, Awaited::Forwarded { read: None, .. })
-                && is_of_connection(pending.origin)
-        };
-        // With too many to search, assume that there is one.
-        if self.pending_requests.len() > MAX_PENDING_SEARCHED || self.pending_requests.values().any(is_forwarded_write)
-        {
-            return true;
-        }
-        self.last_write_forwarded[number] > self.last_write_executed[number]
-            && self.queue.forwarded_writes(partition).any(is_of_connection)
     }
 
     /// Notes the clock of the answer to a forwarded read. Returns `false` if it has bypassed the coordinator, and shows less than

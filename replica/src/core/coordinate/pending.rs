@@ -2,6 +2,8 @@
 //!
 //! A request is removed from the pending ones when it ends, so a late response finds nothing to count towards.
 
+use std::collections::BTreeSet;
+
 use crate::core::coordinate::{Awaited, PendingRequest};
 use crate::core::{Core, TurnState};
 use crate::id::{NodeId, PartitionId};
@@ -82,11 +84,22 @@ impl Core {
         match &pending.awaited {
             Awaited::Forwarded { to, grace_until_ms: None, .. } if !view.alive.contains(to) => QuorumState::Impossible,
             Awaited::Forwarded { .. } | Awaited::Explain { .. } => QuorumState::Waiting,
+            _ if self.is_reached_without_impaired(view, pending) => QuorumState::Reached,
             Awaited::Write(_) | Awaited::Read(_) => match Self::healthy_verdict(view, pending) {
                 Some(verdict) => verdict,
-                None => self.general_verdict(view, pending),
+                None => self.general_verdict(view, &view.alive, pending),
             },
         }
+    }
+
+    /// Returns whether a sloppy quorum would be reached if the impaired nodes were unreachable.
+    fn is_reached_without_impaired(&self, view: &View, pending: &PendingRequest) -> bool {
+        let is_awaited = |node: &NodeId| *node == view.me || !view.is_impaired(*node);
+        if pending.required_quorum.is_strict || view.replicas_on(pending.route()).all().all(|node| is_awaited(&node)) {
+            return false;
+        }
+        let awaited = view.alive.iter().copied().filter(is_awaited).collect();
+        self.general_verdict(view, &awaited, pending) == QuorumState::Reached
     }
 
     /// Returns the verdict of a sloppy quorum in memory among healthy owners, which only needs them counted.
@@ -105,9 +118,9 @@ impl Core {
     }
 
     /// Returns the verdict of any read or write, from the nodes that have responded and those that still can.
-    fn general_verdict(&self, view: &View, pending: &PendingRequest) -> QuorumState {
+    fn general_verdict(&self, view: &View, alive: &BTreeSet<NodeId>, pending: &PendingRequest) -> QuorumState {
         let mut possible = self.candidates(pending.route());
-        possible.retain(|node| !pending.declined_by.contains(node));
+        possible.retain(|node| !pending.declined_by.contains(node) && (alive.contains(node) || *node == view.me));
         // A response still counts after its node has become unreachable.
         let responded: Nodes = pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect();
         possible.extend(responded);
@@ -119,7 +132,7 @@ impl Core {
         }
         let previous_owners = self.previous_owners_on(pending.route());
         let bootstrapping: Vec<NodeId> = pending.bootstrap_acks.iter().map(|(node, _)| *node).collect();
-        replicas.verdict_of_write(need, &pending.receipt, &bootstrapping, &possible, (&view.alive, &*previous_owners))
+        replicas.verdict_of_write(need, &pending.receipt, &bootstrapping, &possible, (alive, &*previous_owners))
     }
 
     /// Counts nodes that acknowledged a write while bootstrapping, and have since become owners or stand-ins.
@@ -145,6 +158,7 @@ impl Core {
     pub(in crate::core) fn reevaluate_pending(&mut self, turn: &mut TurnState<'_>) {
         self.rebind_strict_writes(turn);
         self.await_final_answers(turn);
+        self.retry_past_impaired(turn);
         let tickets: Vec<Ticket> = self.pending_requests.keys().copied().collect();
         for ticket in tickets {
             self.query_remaining(turn, ticket);
@@ -156,7 +170,16 @@ impl Core {
     pub(in crate::core) fn expire_requests(&mut self, turn: &mut TurnState<'_>) {
         self.promote_if_late(turn);
         let mut timed_out = Vec::new();
-        for (ticket, pending) in &self.pending_requests {
+        for (ticket, pending) in &mut self.pending_requests {
+            // Its coordinator is about to answer, or to be replaced.
+            if pending.deadline_ms <= turn.now.mono_ms
+                && let Awaited::Forwarded { to, read, write, .. } = &pending.awaited
+                && (read.is_some() || write.is_some())
+                && self.view.as_ref().is_some_and(|view| view.is_overdue(*to) || !view.alive.contains(to))
+                && std::mem::take(&mut pending.may_wait_longer)
+            {
+                pending.deadline_ms = pending.deadline_ms.saturating_add(self.settings.timeout_ms);
+            }
             let until_ms = match pending.awaited {
                 Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
                 _ => pending.deadline_ms,
@@ -174,7 +197,7 @@ impl Core {
                 // Only the grace period has ended, so there is time for a retry.
                 self.retry_or_fail(turn, ticket, pending);
             } else {
-                self.finish_without_quorum(turn, pending);
+                self.cancel_and_fail(turn, ticket, pending);
             }
         }
     }

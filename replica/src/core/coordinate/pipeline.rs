@@ -18,7 +18,7 @@ use crate::core::coordinate::read::Barrier;
 use crate::core::read_budget::Reservation;
 use crate::core::{Core, Origin, TurnState};
 use crate::digest::hash_of;
-use crate::id::{NodeId, PARTITIONS, PartitionId};
+use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Operation, Request, Write};
 use crate::quorum::Locality;
@@ -30,7 +30,7 @@ const SPARE_QUEUES: usize = 1_024;
 const SPARE_CAPACITY: usize = 4;
 
 /// The sender of a pipeline's requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     Connection(u64),
     Node(NodeId),
@@ -58,8 +58,10 @@ pub(in crate::core) struct Unstarted {
 
 /// A write that was forwarded behind a read in flight.
 #[derive(Debug)]
-struct LaterWrite {
-    ticket: Ticket,
+pub(super) struct LaterWrite {
+    pub(super) ticket: Ticket,
+    /// The first event that it can be.
+    pub(super) first_event: Option<Dot>,
     /// `None` if it may change any key.
     key_hash: Option<u64>,
 }
@@ -90,18 +92,19 @@ impl Pipeline {
         !self.later_writes.is_empty()
     }
 
-    /// Returns whether a second attempt of a read could see a write that was sent after the first.
-    pub(super) fn is_overtaken(&self, read: Ticket, key: &[u8]) -> bool {
+    /// Iterates over the writes that were sent after a read, and may change its key.
+    pub(super) fn writes_after(&self, read: Ticket, key: &[u8]) -> impl Iterator<Item = &LaterWrite> {
         let may_change_key = |write: &LaterWrite| key.is_empty() || write.key_hash.is_none_or(|it| it == hash_of(key));
-        self.later_writes.iter().any(|write| write.ticket > read && may_change_key(write))
+        self.later_writes.iter().filter(move |write| write.ticket > read && may_change_key(write))
     }
+}
 
-    fn note_later_write(&mut self, ticket: Ticket, request: &Request) {
-        let Operation::Write(write) = &request.operation else { return };
-        let has_one_key = !matches!(write, Write::Call(_)) && !write.clears();
-        let key_hash = if has_one_key { Some(hash_of(&request.key)) } else { None };
-        self.later_writes.push(LaterWrite { ticket, key_hash });
-    }
+/// Returns the hash of a write's key, unless it may change others too.
+#[inline]
+pub(super) fn only_key_of(request: &Request) -> Option<u64> {
+    let Operation::Write(write) = &request.operation else { return None };
+    let has_one_key = !matches!(write, Write::Call(_)) && !write.clears();
+    if has_one_key { Some(hash_of(&request.key)) } else { None }
 }
 
 #[derive(Debug, Default)]
@@ -206,11 +209,16 @@ impl Pipelines {
     /// Has the partition's first requests tried again at the end of the event.
     #[inline]
     pub(in crate::core) fn wake(&mut self, partition: PartitionId) {
-        if self.is_empty() {
-            return;
+        if !self.is_empty() && !self.of(partition).is_empty() {
+            self.wake_later(partition);
         }
+    }
+
+    /// As [`Pipelines::wake`], also while one of the partition's requests is being started.
+    #[inline]
+    pub(super) fn wake_later(&mut self, partition: PartitionId) {
         let pipelines = &mut self.by_partition[usize::from(partition.number())];
-        if !pipelines.all.is_empty() && !pipelines.is_woken {
+        if !pipelines.is_woken {
             pipelines.is_woken = true;
             self.woken.push_back(partition);
         }
@@ -353,6 +361,7 @@ impl Core {
         if !self.deferred_patches.is_empty() {
             self.resume_patches(turn, partition);
         }
+        self.apply_cancellations(turn, partition);
         if !self.terms.is_idle() {
             self.resume_votes(turn, partition);
         }

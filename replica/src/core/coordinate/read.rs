@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use crate::context::Context;
 use crate::core::coordinate::{Brief, Caller, Task};
-use crate::core::durability::WaitFor;
 use crate::core::read_budget::Reservation;
 use crate::core::{Core, Origin, RequestId, TurnState};
 use crate::id::PartitionId;
@@ -197,12 +196,7 @@ impl Core {
             self.bundles.send_before(partition, turn.out);
         }
         found.receipt = quorum.receipt;
-        // The answer waits until the writes that it shows are as durable as this node promises.
-        self.emit_after(
-            turn,
-            WaitFor::Promised(self.last_batch_of(partition)),
-            task.origin.answer(Answer::Found(found)),
-        );
+        self.answer_when_durable(turn, task.origin, partition, Answer::Found(found));
     }
 
     /// Returns the clock for a session's answer.

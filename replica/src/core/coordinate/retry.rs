@@ -1,19 +1,27 @@
 //! Retries requests that were forwarded to a node that failed before it answered.
 //!
-//! A read goes to the next owner, unless it could see a later write of its connection there. A write may already have been executed, so it is retried only if it is idempotent and
-//! the [`RetryPolicy`] allows it.
+//! A read goes to the next owner, unless it could see a later write of its connection there. A write may already have been
+//! executed, so it is retried only if it is idempotent and the [`RetryPolicy`] allows it. Its first attempt is
+//! [cancelled](attempts) either way.
+
+mod attempts;
+mod sent;
 
 use std::sync::Arc;
 
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
 use crate::core::coordinate::{Awaited, Caller, PendingRequest};
-use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
-use crate::id::{NodeId, PartitionId};
+use crate::core::{Core, Origin, RetryPolicy, TurnState};
+use crate::id::{Dot, NodeId};
 use crate::layout::View;
 use crate::message::Ticket;
-use crate::operation::{Answer, Failure, Operation, Request, Write};
+use crate::message::handover::Attempt;
+use crate::operation::{Operation, Request, Write};
 use crate::quorum::Locality;
+
+pub(in crate::core) use attempts::Attempts;
+pub(in crate::core) use sent::SentWrites;
 
 impl Core {
     /// Returns the retry policy for a write that is about to be forwarded.
@@ -22,7 +30,12 @@ impl Core {
             return RetryPolicy::Never;
         };
         let is_only_copy = |view: &Arc<View>| view.replicas_on(request.route()).serving.len() == 1;
-        let can_retry = match (self.settings.repeats_writes, write) {
+        let policy = match self.settings.repeats_writes {
+            // A cancelled attempt does no harm, whatever has become of its node.
+            RetryPolicy::IfEnded if self.handovers.is_enabled => RetryPolicy::IfGone,
+            policy => policy,
+        };
+        let can_retry = match (policy, write) {
             (RetryPolicy::Never, _) => false,
             (_, Write::Call(call)) if self.procedures.is_harmless_twice(&call.0) => return RetryPolicy::IfGone,
             _ if self.procedures.forbids_retry(request) => false,
@@ -37,10 +50,10 @@ impl Core {
             (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
             _ => write.may_be_repeated(),
         };
-        if can_retry { self.settings.repeats_writes } else { RetryPolicy::Never }
+        if can_retry { policy } else { RetryPolicy::Never }
     }
 
-    /// Handles the exit of a node's process. Stops waiting for its final answers, except in partitions where it may
+    /// Handles the exit of a node's process. Stops waiting for its final answers, except on connections where it may
     /// have answered a non-retryable write.
     pub(in crate::core) fn on_node_exit(&mut self, turn: &mut TurnState<'_>, node: NodeId) {
         self.promote_all(turn);
@@ -51,19 +64,15 @@ impl Core {
                 *write = if_ended.take();
             }
         }
-        let in_doubt = self.partitions_in_doubt();
-        for pending in self.pending_requests.values_mut().filter(|pending| !in_doubt.contains(&pending.partition)) {
-            if let Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } = &mut pending.awaited {
+        let in_doubt = self.connections_in_doubt();
+        for pending in self.pending_requests.values_mut() {
+            if let Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } = &mut pending.awaited
+                && !in_doubt.contains(&(pending.partition, self.pipelines.source_of(pending.origin)))
+            {
                 *until_ms = turn.now.mono_ms;
             }
         }
         self.expire_requests(turn);
-    }
-
-    /// Records that a forwarded write was executed.
-    pub(super) fn record_executed(&mut self, partition: PartitionId, ticket: Ticket) {
-        let last = &mut self.last_write_executed[usize::from(partition.number())];
-        *last = ticket.max(*last);
     }
 
     /// Returns the least time for the first retry of a request with the default timeout. Noticing a silent node takes most of that.
@@ -71,50 +80,69 @@ impl Core {
         self.settings.timeout_ms / 4 * 3
     }
 
-    /// Returns whether a second attempt of a forwarded read could see a later write of its connection.
+    /// Returns whether a write to the key of a forwarded read was sent behind it on its connection.
     pub(super) fn is_overtaken(&self, ticket: Ticket, read: &Request) -> bool {
-        self.pipelines
-            .with_read(read.partition, ticket)
-            .is_some_and(|pipeline| pipeline.is_overtaken(ticket, &read.key))
+        let pipeline = self.pipelines.with_read(read.partition, ticket);
+        pipeline.is_some_and(|pipeline| pipeline.writes_after(ticket, &read.key).next().is_some())
+    }
+
+    /// Returns the first event that such a write can have made, unless one is known to have been executed.
+    fn first_event_after(&self, ticket: Ticket, read: &Request) -> Option<Dot> {
+        let pipeline = self.pipelines.with_read(read.partition, ticket)?;
+        let later = || pipeline.writes_after(ticket, &read.key);
+        let are_unanswered = later().all(|write| self.awaits_result(write.ticket));
+        if are_unanswered && self.handovers.is_enabled { later().next()?.first_event } else { None }
     }
 
     /// Queues an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
     pub(super) fn retry_or_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
         let PendingRequest { origin, deadline_ms, partition, .. } = pending;
-        if let Awaited::Forwarded { write, .. } = &mut pending.awaited {
-            // Answers can arrive out of order, and a retry could undo a later write.
-            write.take_if(|_| ticket < self.last_write_executed[usize::from(partition.number())]);
-        }
-        match pending.awaited {
-            Awaited::Forwarded { read: Some(ref request), .. } if self.is_overtaken(ticket, request) => {
-                self.finish_without_quorum(turn, pending);
-            }
-            Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
-                let has_default_timeout = self.timeout_ms(&request) == self.settings.timeout_ms;
-                let mut request = with_time_left(turn, *request, deadline_ms);
-                if has_default_timeout && matches!(origin, Origin::Client(_)) {
-                    request.timeout_ms = request.timeout_ms.max(u32::try_from(self.retry_timeout_ms()).ok());
-                }
-                if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
-                    self.retried_writes.insert(id);
-                }
-                let again = self.unstarted(turn, Caller::Answer(origin), Box::new(request));
-                self.requeue(again, ticket);
-            }
-            _ => self.finish_without_quorum(turn, pending),
-        }
         self.pipelines.wake(partition);
+        let Some(request) = self.take_for_retry(ticket, &mut pending) else {
+            return self.give_up(turn, ticket, pending);
+        };
+        let mut request = with_time_left(turn, *request, deadline_ms);
+        if pending.may_wait_longer {
+            request.timeout_ms = request.timeout_ms.max(u32::try_from(self.retry_timeout_ms()).ok());
+        }
+        let again = self.unstarted(turn, Caller::Answer(origin), Box::new(request));
+        self.requeue(again, ticket);
     }
 
-    /// Marks the quorum failure of a retried write as "may take effect".
-    pub(in crate::core) fn mark_retries_uncertain(&mut self, actions: &mut [Action]) {
-        for action in actions {
-            if let Action::Answer(id, answer) = action
-                && self.retried_writes.remove(id)
-                && let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
-            {
-                *may_take_effect = true;
+    /// Returns a forwarded request if it may be sent again, and adds this attempt to its history.
+    fn take_for_retry(&mut self, ticket: Ticket, pending: &mut PendingRequest) -> Option<Box<Request>> {
+        let Awaited::Forwarded { to, read, write, unflushed, .. } = &mut pending.awaited else { return None };
+        if let Some(request) = read {
+            if self.is_overtaken(ticket, request) {
+                let may_retry = unflushed.is_none() && matches!(pending.origin, Origin::Client(_));
+                let first = self.first_event_after(ticket, request).filter(|_| may_retry)?;
+                self.attempts.history_mut(pending.origin).must_not_see.get_or_insert(first);
             }
+            return read.take();
         }
+        let request = write.take().filter(|_| !self.is_write_overtaken(pending.partition, ticket))?;
+        let attempt = Attempt { sender: self.me.node, ticket, receiver: *to };
+        self.attempts.history_mut(pending.origin).abandoned.push(attempt);
+        Some(request)
+    }
+
+    fn give_up(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
+        // Another owner can still confirm its answer.
+        if let Awaited::Forwarded { unflushed: Some(_), grace_until_ms, .. } = &mut pending.awaited {
+            *grace_until_ms = Some(pending.deadline_ms);
+            self.pending_requests.insert(ticket, pending);
+        } else {
+            self.cancel_and_fail(turn, ticket, pending);
+        }
+    }
+
+    /// Fails a request. If it is a forwarded write that has yet to run, it will replace nothing that its client writes next.
+    pub(super) fn cancel_and_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, pending: PendingRequest) {
+        if let Awaited::Forwarded { to, read: None, .. } = pending.awaited
+            && self.handovers.is_enabled
+        {
+            self.request_cancellation(turn, pending.route(), Attempt { sender: self.me.node, ticket, receiver: to });
+        }
+        self.finish_without_quorum(turn, pending);
     }
 }

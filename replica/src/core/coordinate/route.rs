@@ -1,6 +1,6 @@
 //! Routing: executes a request on this node, or forwards it to another.
 //!
-//! The coordinator of a partition is its first reachable owner. Every request arrives at [`Core::on_request`]. When its turn
+//! The coordinator of a partition is its first reachable owner that is not passed over. Every request arrives at [`Core::on_request`]. When its turn
 //! has come, [`Core::next_hop`] chooses its node, and [`forward`] sends it there.
 
 mod changes;
@@ -165,6 +165,10 @@ impl Core {
             if next.is_none() && !coordinates && request.is_keyed() {
                 next = self.relay_target(request.route(), from);
             }
+            // The sender may have passed it on because it cannot execute it itself.
+            if next.is_none() && self.has_stepped_aside() {
+                next = self.relay_target(request.route(), from);
+            }
             if let Some(to) = next {
                 return NextHop::Node(to, Hop::Direct);
             }
@@ -175,6 +179,11 @@ impl Core {
         } else {
             NextHop::None(Failure::NotAnOwner)
         }
+    }
+
+    #[inline]
+    pub(super) fn has_stepped_aside(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.has_stepped_aside(self.me.node))
     }
 
     /// Returns whether this node is an owner, or a stand-in for a read or write that can reach no owner.
@@ -197,7 +206,8 @@ impl Core {
     /// started meets the owners one by one, and would otherwise have two deputies.
     pub(super) fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
-        let mut reachable = view.replicas_on(route).serving.iter().copied().filter(|node| view.alive.contains(node));
+        let is_eligible = |node: &NodeId| view.alive.contains(node) && !view.is_passed_over(*node);
+        let mut reachable = view.replicas_on(route).serving.iter().copied().filter(is_eligible);
         let first = reachable.next()?;
         if first != from {
             return None;
@@ -229,7 +239,8 @@ impl Core {
             return None;
         }
         if self.can_be_read(route.partition) {
-            self.next_owner(route, self.me.node)
+            let view = self.view.as_ref()?;
+            self.next_owner(route, self.me.node).filter(|node| !view.is_passed_over(*node))
         } else {
             self.next_owner_anywhere(route, self.me.node)
         }
@@ -253,8 +264,9 @@ impl Core {
     fn next_owner(&self, route: Route, after: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let owners = view.replicas_on(route).serving.iter().copied();
-        let mut later_owners = owners.skip_while(|node| *node != after).skip(1);
-        later_owners.find(|node| *node != self.me.node && view.alive.contains(node))
+        let later_owners = owners.skip_while(|node| *node != after).skip(1);
+        let reachable = later_owners.filter(|node| *node != self.me.node && view.alive.contains(node));
+        reachable.min_by_key(|node| view.is_passed_over(*node))
     }
 
     /// As [`Core::next_owner`]. After the last owner of a zone comes the first reachable one of another.

@@ -19,8 +19,8 @@ use self::votes::Voter;
 use crate::core::coordinate::{Awaited, PendingRequest, Task};
 use crate::core::{Action, Core, TurnState};
 use crate::id::{Dot, NodeId, PartitionId};
-use crate::message::Message;
 use crate::message::term::{Ballot, Promise, TermBody, TermMessage};
+use crate::message::{Message, Ticket};
 use crate::operation::{Failure, Operation, Request, Write, Written};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
 
@@ -33,6 +33,8 @@ struct Term {
     number: u64,
     promises: BTreeMap<NodeId, Promise>,
     next_prepare_ms: u64,
+    /// The last call that has asked for votes. Owners vote in order.
+    last_call: Option<Ticket>,
 }
 
 #[derive(Debug, Default)]
@@ -101,7 +103,11 @@ impl Core {
         let replicas = view.replicas_on(route);
         let mut owners = Receipt::read_by(self.me.node);
         let mut bootstrapping = Vec::new();
-        for (node, _) in self.voters(route) {
+        // Only the owners that have promised can vote, so a call waits for the promises of healthy ones.
+        let is_healthy =
+            |node: &NodeId| view.alive.contains(node) && !view.is_passed_over(*node) && !view.is_overdue(*node);
+        let needs_all = replicas.serving.iter().filter(|node| is_healthy(node)).count() < usize::from(need.max_count());
+        for (node, _) in self.voters(route).filter(|(node, _)| needs_all || is_healthy(node)) {
             if replicas.serving.contains(&node) {
                 owners.record(Holder { node, part: Part::Owner, medium: AckLevel::Memory });
             } else {
@@ -120,7 +126,9 @@ impl Core {
             // The time keeps the numbers rising where all owners are new.
             let number = turn.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
             self.give_promise(turn, route, self.me.node, number);
-            self.terms.own.insert(route, Term { number, promises: BTreeMap::new(), next_prepare_ms: 0 });
+            self.terms
+                .own
+                .insert(route, Term { number, promises: BTreeMap::new(), next_prepare_ms: 0, last_call: None });
         }
         let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
         if turn.now.mono_ms < term.next_prepare_ms {
@@ -188,6 +196,9 @@ impl Core {
     ) {
         let route = task.route();
         let ticket = self.new_ticket();
+        if let Some(term) = self.terms.own.get_mut(&route) {
+            term.last_call = Some(ticket);
+        }
         let mut declined_by = self.write_recipients(task).into_vec();
         for (node, promise) in self.voters(route) {
             // A reply that changes nothing may still show a write that only this node has.
@@ -202,6 +213,12 @@ impl Core {
         let pending = task.into_pending(turn, Awaited::Write(Box::new(written)));
         self.pending_requests.insert(ticket, PendingRequest { reservation, declined_by, ..pending });
         self.vote(turn, route.partition, self.me.node, ticket);
+    }
+
+    /// Returns whether a call of this node's term has no result yet.
+    pub(super) fn awaits_votes(&self, route: Route) -> bool {
+        let last_call = self.terms.own.get(&route).and_then(|term| term.last_call);
+        last_call.is_some_and(|ticket| self.pending_requests.contains_key(&ticket))
     }
 
     /// Casts the votes whose events have arrived.

@@ -146,9 +146,16 @@ impl Core {
         turn: &mut TurnState<'_>,
         mut task: Task,
         mut written: Written,
-        changes: Vec<Change>,
-        copies: Vec<Vec<Change>>,
+        mut changes: Vec<Change>,
+        mut copies: Vec<Vec<Change>>,
     ) -> Result<(), Failure> {
+        let has_result = !changes.is_empty() || self.is_readable_owner(task.partition);
+        if self.attempts.is_retry(task.origin) && self.handovers.is_enabled && has_result {
+            let cancellations = self.cancel_abandoned(turn, task.origin, task.partition, &changes);
+            for delta in copies.iter_mut().chain([&mut changes]) {
+                delta.extend_from_slice(&cancellations);
+            }
+        }
         if let Some(first) = changes.first()
             && self.has_unrecorded_removal(task.partition, &first.dot)
         {
@@ -161,7 +168,7 @@ impl Core {
         );
         self.check_dot_counter(turn, partition);
         // A node with a partial copy cannot know that there was nothing to change.
-        if changes.is_empty() && !self.is_readable_owner(partition) {
+        if !has_result {
             return Err(self.no_quorum(partition, need, Vec::new(), false));
         }
         written.seen = self.session_clock(partition, task.has_session);
@@ -194,7 +201,11 @@ impl Core {
             // If nothing changed, the receipt names the node that decided so.
             let part = self.role_of(self.me.node, partition);
             written.receipt = Receipt { holders: vec![Holder { node: self.me.node, part, medium: own_ack.level }] };
-            self.emit_after(turn, own_ack.until, origin.answer(Answer::Written(written)));
+            if changes.is_empty() && requested == AckLevel::Memory {
+                self.answer_when_durable(turn, origin, partition, Answer::Written(written));
+            } else {
+                self.emit_after(turn, own_ack.until, origin.answer(Answer::Written(written)));
+            }
             return Ok(());
         }
         // Deltas are sent in parallel with the local flush.

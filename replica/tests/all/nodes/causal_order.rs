@@ -72,7 +72,7 @@ fn after_pages(mut count: usize) -> impl FnMut(usize, usize, &Message) -> bool {
 /// Executes a request at a node, and delivers its delta only to these others.
 fn write_reaching(nodes: &mut Nodes, at: usize, request: Request, receivers: &[usize]) {
     let ids: Vec<_> = receivers.iter().map(|receiver| nodes.id(*receiver)).collect();
-    let mut sent = nodes.handle(at, at_once(request));
+    let mut sent = nodes.handle_unclaimed(at, at_once(request));
     sent.retain(|(to, _)| ids.contains(to));
     nodes.deliver(at, sent);
 }
@@ -95,7 +95,7 @@ fn delta_waits_for_what_its_author_had_applied_of_others() {
     for restarts in [false, true] {
         let mut nodes = Nodes::new(3, Settings::default());
         write_reaching(&mut nodes, 1, set("a"), &[0, 2]);
-        let late = nodes.handle(0, at_once(set("b")));
+        let late = nodes.handle_unclaimed(0, at_once(set("b")));
         nodes.deliver(0, late.iter().filter(|(to, _)| *to == nodes.id(1)).cloned().collect());
         if restarts {
             nodes.reopen(1);
@@ -192,7 +192,7 @@ fn hold_delta_that_needs_filled_gaps(nodes: &mut Nodes) {
     let first_dot = |number| Dot::new(Actor { node: nodes.id(2), incarnation: Incarnation(number) }, 1);
     let mut filled = Context::new();
     assert!(filled.insert_stretch(&first_dot(0), &first_dot(2)));
-    let mut sent = nodes.handle(0, at_once(set("z")));
+    let mut sent = nodes.handle_unclaimed(0, at_once(set("z")));
     sent.retain(|(to, message)| *to == nodes.id(1) && is_delta(message));
     sent[0].1 = unbundled(nodes.id(0), &sent[0].1).remove(0);
     let [(_, Message::OrderedDelta(_, _, needs, _))] = &mut sent[..] else { panic!("{sent:?}") };

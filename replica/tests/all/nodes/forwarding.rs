@@ -175,7 +175,7 @@ fn forwarded_write_succeeds_after_its_coordinator_dies_if_two_other_owners_hold_
 /// During a rolling restart, a write that the stopping node is about to answer must not fail.
 #[test]
 fn forwarded_write_is_still_answered_by_a_coordinator_that_is_shutting_down() {
-    let mut nodes = Nodes::new(3, Settings::default());
+    let mut nodes = Nodes::new(3, Settings::default()).without_handovers();
     let forwarded = nodes.handle(2, Event::Client(RequestId(7), set("v")));
     let answers = nodes.answers_to(|nodes| {
         nodes.up(&[1, 2]);
@@ -189,7 +189,7 @@ fn forwarded_write_is_still_answered_by_a_coordinator_that_is_shutting_down() {
 #[test]
 fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
     for is_answered in [true, false] {
-        let mut nodes = Nodes::new(3, Settings::default());
+        let mut nodes = Nodes::new(3, Settings::default()).without_handovers();
         nodes.send(2, set("before"));
         let client = |id, request| Event::Client(RequestId(id), request);
         let forwarded = [(7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
@@ -255,7 +255,8 @@ fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_such_re
     for (repeats_writes, write, is_written) in [
         (RetryPolicy::IfGone, set("v"), true),
         (RetryPolicy::IfGone, increment(), false),
-        (RetryPolicy::IfEnded, set("v"), false),
+        (RetryPolicy::IfEnded, set("v"), true),
+        (RetryPolicy::IfEnded, set(&"v".repeat(100_000)), true),
         (RetryPolicy::Never, set("v"), false),
     ] {
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
@@ -284,7 +285,7 @@ fn small_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
         (RetryPolicy::IfEnded, increment, 0, false),
         (RetryPolicy::Never, set("v"), 0, false),
     ] {
-        let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
+        let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() }).without_handovers();
         let _lost = nodes.handle(2, Event::Client(RequestId(7), write));
         assert!(nodes.answers_to(|nodes| nodes.up(&[1, 2])).is_empty(), "it may only be cut off");
         let answers = nodes.answers_to(|nodes| report_exit(nodes, exited));
@@ -297,7 +298,7 @@ fn small_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
 #[test]
 fn requests_forwarded_to_an_exited_node_are_retried_in_order() {
     for has_increment in [false, true] {
-        let mut nodes = Nodes::new(3, Settings::default());
+        let mut nodes = Nodes::new(3, Settings::default()).without_handovers();
         let increment = has_increment.then(|| request("n", Operation::Write(Write::Increment(CellId::value(), 1))));
         for (id, request) in (6..).zip([increment.unwrap_or(set("zeroth")), set("first"), read(), set("second")]) {
             let _lost = nodes.handle(2, Event::Client(RequestId(id), request));
@@ -323,8 +324,7 @@ fn write_is_not_retried_once_a_later_write_has_been_applied() {
         let _lost = nodes.handle(0, Event::Peer(nodes.id(2), message));
     }
     assert!(matches!(nodes.send(2, set("later"))[..], [(_, Answer::Written(_))]));
-    nodes.up(&[1, 2]);
-    let answers = nodes.answers_to(|nodes| report_exit(nodes, 0));
+    let answers = nodes.answers_to(|nodes| nodes.up(&[1, 2]));
     assert!(matches!(answers[..], [(RequestId(7), Answer::Failed(_))]), "{answers:?}");
     assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("later"));
 }
@@ -374,7 +374,8 @@ fn owner_resuming_from_a_pause_does_not_coordinate_until_it_has_caught_up() {
     nodes.send(1, set("while it stood still"));
     nodes.pass_time(30);
     nodes.up_undetected(&[0, 1, 2]);
-    let answers = nodes.send(0, set("w"));
+    assert!(nodes.send(0, set("w")).is_empty(), "the deputy has yet to hear its heartbeat");
+    let answers = nodes.answers_to(|nodes| nodes.set_view(1, &[0, 1, 2]));
     assert_eq!(writer(&nodes, &answers), 1);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(20);

@@ -139,7 +139,7 @@ fn pending_read_does_not_see_a_write_that_its_coordinator_accepted_after_it() {
     three.send(0, request("other", Operation::Write(Write::Set(b"x".to_vec()))));
     let forwarded = Message::Forward(Ticket(9), request("k", Operation::Write(Write::Set(b"by another".to_vec()))));
     let from = three.id(2);
-    let sent = three.handle(1, Event::Peer(from, forwarded));
+    let sent = three.handle_unclaimed(1, Event::Peer(from, forwarded));
     let to_others: Vec<_> = sent.into_iter().filter(|(to, _)| *to == from).collect();
     three.deliver(1, to_others);
     let answers = three.answers_to(|three| three.deliver(0, fetches));

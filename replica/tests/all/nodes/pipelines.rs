@@ -195,7 +195,12 @@ fn retried_read_never_sees_a_later_write_of_its_connection() {
             assert_eq!(number_in(&network.answers[&ids[0]]), 0, "the first read is always retried");
             let second = &network.answers[&ids[2]];
             let has_failed = matches!(second, Answer::Failed(Failure::NoQuorum { .. }));
-            assert!(has_failed || number_in(second) == 1, "{second:?} through {at} after {hops} hops");
+            // The increment before it is not retried, and may be lost.
+            let least = i64::from(matches!(network.answers.get(&ids[1]), Some(Answer::Written(_))));
+            assert!(
+                has_failed || (least..=1).contains(&number_in(second)),
+                "{second:?} through {at} after {hops} hops"
+            );
         }
     }
 }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use replica::{
-    Action, Actor, Answer, BatchSeq, ClusterId, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member,
-    Members, MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures,
-    ReadBudget, Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
+    Action, Actor, Answer, BatchSeq, Capabilities, ClusterId, Contents, Core, Event, HedgeCount, Incarnation,
+    JobResult, Member, Members, MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet,
+    Procedures, ReadBudget, Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
 };
 
+use crate::WITHOUT_HANDOVERS;
 use crate::disk::Disk;
 
 pub(crate) fn partition() -> PartitionId {
@@ -135,6 +136,20 @@ impl Nodes {
     pub(crate) fn with_bundles(mut self, readers: &[usize]) -> Self {
         self.bundle_readers = self.ids(readers).into_iter().collect();
         self
+    }
+
+    /// Makes the nodes behave as beside a release that claims no partition and cancels no write.
+    pub(crate) fn without_handovers(mut self) -> Self {
+        self.nodes.iter_mut().for_each(|node| node.core.use_capabilities(WITHOUT_HANDOVERS));
+        self
+    }
+
+    /// Handles an event as the coordinator on one side of a netsplit would, without asking the other owners first.
+    pub(crate) fn handle_unclaimed(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
+        self.core(at).use_capabilities(WITHOUT_HANDOVERS);
+        let sent = self.handle(at, event);
+        self.core(at).use_capabilities(Capabilities::OURS);
+        sent
     }
 
     pub(crate) fn zone_lag(&self, at: usize) -> BTreeMap<String, replica::ZoneLag> {

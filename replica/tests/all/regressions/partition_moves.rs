@@ -42,7 +42,8 @@ impl Machine {
         let id = node(n);
         let actor = Actor { node: id, incarnation };
         let settings = Settings { log_bytes: LOG_BYTES, ..Settings::default() };
-        let core = disk.open(actor, settings, &[partition()]);
+        let mut core = disk.open(actor, settings, &[partition()]);
+        core.use_capabilities(crate::WITHOUT_HANDOVERS);
         let own = Member { incarnation, ..members.nodes[&id].clone() };
         let cluster = Cluster::new(id, own, Some(members.clone()), members.replicas);
         let mut machine = Self { id, cluster, core, disk, now_ms: 0, sent: Vec::new(), has_answered: false };

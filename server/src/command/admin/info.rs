@@ -18,6 +18,7 @@ use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
+use crate::node::conditions::disk_problems;
 use crate::os::memory::resident_bytes;
 use crate::peer::Versions;
 use crate::request::arguments::Arguments;
@@ -225,6 +226,7 @@ fn dotted(node: &Node) -> Lines {
         ("split_transaction_keys", node.split_transaction_keys()),
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),
+        ("disk_problems", disk_problems(&view).unwrap_or_default()),
         ("partitions", PARTITIONS.to_string()),
         ("partitions_serving", serving.to_string()),
         ("partitions_filling", bootstrapping.to_string()),

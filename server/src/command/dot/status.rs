@@ -12,6 +12,7 @@ use crate::command::requests::{per_partition, per_partition_r1};
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
 use crate::node::Node;
+use crate::node::conditions::disk_problems;
 use crate::node::ready::Readiness;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -131,6 +132,7 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
         () if node.is_busy() => {
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
         }
+        () if let Some(problems) = disk_problems(&node.view()) => format!("fair: {problems}"),
         () if own.without_majority > 0 => {
             format!(
                 "fair: {absent}: this zone serves its local requests, and those that need a majority of all owners fail"

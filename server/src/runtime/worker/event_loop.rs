@@ -156,10 +156,19 @@ impl WorkerRef {
                 worker.shards.lock(worker.index).core.stop_coordinating();
                 tokio::task::spawn_local(self.clone().finish_requests(done));
             }
+            ToWorker::AwaitSuccessors(done) => drop(tokio::task::spawn_local(self.clone().await_successors(done))),
             ToWorker::Drain(done) => drop(tokio::task::spawn_local(self.clone().drain(done))),
             ToWorker::Feeds(prefixes) => worker.shards.lock(worker.index).core.set_feeds(&prefixes),
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
+    }
+
+    async fn await_successors(self, done: oneshot::Sender<()>) {
+        while !self.with_shard(|shard| shard.core.has_handed_over()) && !done.is_closed() {
+            tokio::time::sleep(DRAIN_POLL_TIME).await;
+        }
+        // The caller may have given up.
+        let _ = done.send(());
     }
 
     async fn finish_requests(self, done: oneshot::Sender<()>) {

@@ -54,6 +54,7 @@ impl Worker {
         let (Message::Forward(ticket, request)
         | Message::ForwardWrite(ticket, request)
         | Message::Detour(ticket, request)
+        | Message::ForwardAgain(ticket, request, _)
         | Message::ForwardWithClock(ticket, request, _)
         | Message::ForwardRead(ticket, request, _)) = message
         else {

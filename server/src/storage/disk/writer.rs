@@ -3,8 +3,8 @@
 mod group;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use replica::BatchSeq;
@@ -27,6 +27,20 @@ const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
 /// The size of one write of a purge without a log. The in-memory engine blocks its readers meanwhile.
 const PURGE_CHUNK_BYTES: usize = 256 * 1024;
 
+/// The time at which the disk thread began its current write or sync.
+#[derive(Default)]
+pub(super) struct Activity(Mutex<Option<Instant>>);
+
+impl Activity {
+    fn set(&self, began: Option<Instant>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = began;
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |began| began.elapsed())
+    }
+}
+
 /// The disk thread.
 pub(super) struct Writer {
     records: Arc<dyn Engine>,
@@ -39,6 +53,7 @@ pub(super) struct Writer {
     /// Whether some of the node's own records are not synced.
     has_unsynced_records: bool,
     pub(super) syncs: Arc<Histogram>,
+    pub(super) activity: Arc<Activity>,
 }
 
 impl Writer {
@@ -49,15 +64,18 @@ impl Writer {
         on_progress: OnProgress,
     ) -> Self {
         let unsynced = BTreeMap::new();
-        let syncs = Arc::default();
-        Self { records, checkpointer, durability, on_progress, unsynced, has_unsynced_records: false, syncs }
+        let (syncs, activity) = Default::default();
+        Self { records, checkpointer, durability, on_progress, unsynced, has_unsynced_records: false, syncs, activity }
     }
 
     pub(super) fn run(mut self, queue: &Receiver<Job>) {
         let mut last_sync = Instant::now();
         loop {
             let until_sync = SYNC_INTERVAL.saturating_sub(last_sync.elapsed());
-            match queue.recv_timeout(until_sync) {
+            self.activity.set(None);
+            let received = queue.recv_timeout(until_sync);
+            self.activity.set(Some(Instant::now()));
+            match received {
                 Ok(job) => {
                     let started_at = Instant::now();
                     self.write(job, queue);

@@ -46,6 +46,7 @@ impl Core {
         let Queued { caller, partition, deadline_ms, needed, owners: held, on_disk, state, .. } = queued;
         let receipt = self.receipt_of(&owners, held, on_disk);
         let node = |position| self.bundles.node(owners.member(position));
+        let may_wait_longer = matches!(&state, State::Forwarded(write) if self.may_wait_longer(caller.origin(), write));
         let (awaited, reservation, declined_by) = match state {
             State::Forwarded(request) => {
                 (self.await_forwarded(caller.origin(), node(owners.coordinator()), &request), None, Vec::new())
@@ -58,8 +59,10 @@ impl Core {
             }
         };
         let pending = self.task_of(caller, partition, needed, 0).into_pending(turn, awaited);
-        self.pending_requests
-            .insert(ticket, PendingRequest { deadline_ms, receipt, reservation, declined_by, ..pending });
+        self.pending_requests.insert(
+            ticket,
+            PendingRequest { deadline_ms, may_wait_longer, receipt, reservation, declined_by, ..pending },
+        );
     }
 
     /// Returns the task of a request that leaves the fast path.

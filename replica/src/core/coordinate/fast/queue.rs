@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use crate::core::Origin;
 use crate::core::coordinate::fast::Caller;
 use crate::core::read_budget::Reservation;
 use crate::id::{Dot, PartitionId};
@@ -119,9 +118,8 @@ impl Queue {
         self.slots.iter().flatten()
     }
 
-    /// Iterates over the senders of the partition's writes that wait for their coordinator's outcome. O(queued requests).
-    pub(in crate::core) fn forwarded_writes(&self, partition: PartitionId) -> impl Iterator<Item = Origin> {
-        let writes = self.iter().filter(move |it| it.partition == partition && matches!(it.state, State::Forwarded(_)));
-        writes.map(|queued| queued.caller.origin())
+    /// Returns whether this is a write that waits for its coordinator's outcome.
+    pub(in crate::core) fn is_forwarded(&self, ticket: Ticket) -> bool {
+        self.get(ticket).is_some_and(|queued| matches!(queued.state, State::Forwarded(_)))
     }
 }

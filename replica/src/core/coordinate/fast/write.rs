@@ -190,7 +190,7 @@ impl Core {
         let partition = request.partition;
         let ticket = self.new_ticket();
         let deadline_ms = self.set_forwarded_timeout(turn, &mut request);
-        self.last_write_forwarded[usize::from(partition.number())] = ticket;
+        self.record_sent(caller.origin(), ticket, &request);
         let coordinator = plan.owners.member(plan.owners.coordinator());
         self.bundles.add(coordinator, partition, |bundle, delta| {
             bundle.add_write(ticket, &request, &mut delta.actors);

@@ -1,6 +1,6 @@
 //! Starts the first requests of a pipeline. [`Core::decide_next`] has every reason why one waits.
 
-use crate::core::coordinate::pipeline::{Pipeline, RESULT_BYTES_PER_EVENT, Source, Unstarted};
+use crate::core::coordinate::pipeline::{LaterWrite, Pipeline, RESULT_BYTES_PER_EVENT, Source, Unstarted, only_key_of};
 use crate::core::coordinate::read::{CoordinatorClock, Passage};
 use crate::core::coordinate::route::{Hop, NextHop, slack_ms};
 use crate::core::coordinate::{Awaited, Task};
@@ -79,18 +79,27 @@ impl Core {
         if self.jobs.is_busy(next.request.partition) || self.awaits_route(view, next.caller.origin(), &next.request) {
             return Decision::Wait;
         }
+        self.apply_cancellations(turn, next.request.partition);
+        if self.is_cancelled(next.caller.origin()) {
+            return Decision::Fail(self.failure_without_effect(view, next));
+        }
         let (to, hop) = match self.next_hop(view, next) {
             NextHop::Here => return self.decide_here(turn, view, pipeline, index),
             NextHop::Node(to, hop) => (to, hop),
             NextHop::None(failure) => return Decision::Fail(failure),
         };
+        // A write that this node passes on cannot be retried, so it needs a link that is known to work.
+        let is_write = matches!(next.request.operation, Operation::Write(_));
+        if is_write && view.is_overdue(to) && matches!(next.caller.origin(), Origin::Node(..)) {
+            return Decision::Wait;
+        }
         if !pipeline.reads_in_flight.is_empty() {
             // The route changes only when nothing is in flight on it.
             let is_new_route = pipeline.destination != Some(to);
-            let is_held = matches!(next.request.operation, Operation::Write(_)) && pipeline.released == 0;
+            let is_held = is_write && pipeline.released == 0;
             return if is_new_route || is_held { Decision::Wait } else { Decision::Forward(to, hop) };
         }
-        if !self.may_read_copy(to, next) {
+        if !self.may_read_copy(to, next) || self.attempts.history(next.caller.origin()).is_some() {
             return Decision::Forward(to, hop);
         }
         match next.barrier.coordinator_clock(to, pipeline.last_forwarded) {
@@ -123,6 +132,9 @@ impl Core {
         if self.is_in_step(partition) && !is_monitoring(&next.request) {
             return Decision::Wait;
         }
+        if next.request.is_keyed() && self.awaits_owners(view, next, turn.now.mono_ms) {
+            return Decision::Wait;
+        }
         let round = Some(self.pipelines.round);
         if self.lacks_session(&next.request) {
             if std::mem::replace(&mut next.asked_in_round, round) != round && index == 0 {
@@ -141,6 +153,13 @@ impl Core {
         let has_reads_in_flight = !pipeline.reads_in_flight.is_empty();
         if next.request.is_quorum_read() {
             return match self.try_pass_barrier(turn, view, task, next) {
+                Passage::Passed if self.could_see_later_write(task.origin, partition) => {
+                    Decision::Fail(self.failure_without_effect(view, next))
+                }
+                // The states of other nodes could have that write too.
+                Passage::Merge if self.attempts.history(task.origin).is_some() => {
+                    Decision::Fail(self.failure_without_effect(view, next))
+                }
                 Passage::Passed if !has_reads_in_flight => Decision::Execute(task),
                 Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.me.node) => {
                     Decision::Merge(task)
@@ -150,7 +169,11 @@ impl Core {
                 Passage::NeedsWholeCopy => Decision::FailOrForward(Failure::NotAnOwner),
             };
         }
-        if has_reads_in_flight {
+        let is_write = matches!(next.request.operation, Operation::Write(_));
+        if has_reads_in_flight || (is_write && self.awaits_ping(view, task.origin, &next.request)) {
+            return Decision::Wait;
+        }
+        if is_write && !self.claim(turn, view, task.route()) {
             return Decision::Wait;
         }
         if task.is_in_term {
@@ -165,6 +188,10 @@ impl Core {
             }
         }
         Decision::Execute(task)
+    }
+
+    fn failure_without_effect(&self, view: &View, next: &Unstarted) -> Failure {
+        self.no_quorum(next.request.partition, self.task_for(view, next).required_quorum, Vec::new(), false)
     }
 
     /// Returns whether a request's session has seen events that are missing here. Waiting for them gives all four guarantees of
@@ -233,8 +260,10 @@ impl Core {
         pipeline.released = pipeline.released.saturating_sub(1);
         if matches!(request.operation, Operation::Write(_)) && pipeline.reads_in_flight.is_empty() {
             pipeline.released = pipeline.unstarted.len();
-        } else if !is_read {
-            pipeline.note_later_write(Ticket(last_ticket.0 + 1), &request);
+        } else if matches!(request.operation, Operation::Write(_)) {
+            let first_event = pipeline.destination.and_then(|to| self.next_event_of(to, request.partition));
+            let ticket = Ticket(last_ticket.0 + 1);
+            pipeline.later_writes.push(LaterWrite { ticket, first_event, key_hash: only_key_of(&request) });
         }
 
         match decision {

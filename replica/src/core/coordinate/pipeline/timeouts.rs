@@ -6,6 +6,9 @@ use crate::id::PartitionId;
 use crate::layout::View;
 use crate::operation::Failure;
 
+/// A request waits for a change of coordinator for at most this many timeouts.
+const MAX_TIMEOUTS: u64 = 3;
+
 impl Core {
     /// Fails the requests that have timed out, and lets the others try again. Each tick and each new view does this.
     pub(in crate::core) fn begin_pipeline_round(&mut self, turn: &mut TurnState<'_>) {
@@ -13,6 +16,10 @@ impl Core {
         self.watch_write_backs(turn);
         self.pipelines.round += 1;
         let Some(view) = self.view.clone() else { return };
+        self.watch_handovers(turn, &view);
+        self.watch_unflushed(turn, &view);
+        self.forget_failed_writes();
+        self.forget_old_attempts(turn.now.mono_ms);
         if self.pipelines.is_empty() {
             return;
         }
@@ -42,15 +49,21 @@ impl Core {
         // A step and a job end by themselves, so their time does not count.
         let is_paused = self.is_in_step(partition) || self.jobs.is_busy(partition);
         let has_lost_coordinator = pipeline.destination.take_if(|node| !view.alive.contains(node)).is_some();
+        let has_overdue_owner = view.replicas(partition).serving.iter().any(|node| view.is_overdue(*node));
         for waiting in &mut pipeline.unstarted {
-            if !matches!(waiting.caller.origin(), Origin::Client(_)) {
+            let origin = waiting.caller.origin();
+            if !matches!(origin, Origin::Client(_)) {
                 continue;
             }
             let timeout_ms = self.timeout_ms(&waiting.request);
             if is_paused {
                 waiting.deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms.max(1));
-            } else if has_lost_coordinator && timeout_ms == self.settings.timeout_ms {
-                waiting.deadline_ms = waiting.deadline_ms.max(turn.now.mono_ms.saturating_add(self.retry_timeout_ms()));
+            } else if self.may_wait_longer(origin, &waiting.request)
+                && (has_lost_coordinator || has_overdue_owner || self.awaits_route(view, origin, &waiting.request))
+            {
+                let wanted_ms = turn.now.mono_ms.saturating_add(self.retry_timeout_ms());
+                let limit_ms = waiting.arrived_ms.saturating_add(timeout_ms.saturating_mul(MAX_TIMEOUTS));
+                waiting.deadline_ms = waiting.deadline_ms.max(wanted_ms.min(limit_ms));
             }
         }
     }

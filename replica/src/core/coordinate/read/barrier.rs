@@ -216,10 +216,11 @@ impl Core {
     /// Returns the nodes that have answered a read or still can. Stand-ins are among them only if the owners are too few.
     fn possible_nodes(&self, view: &View, task: Task, barrier: &Barrier) -> Nodes {
         let replicas = view.replicas_on(task.route());
+        let may_shrink = task.required_quorum.owners <= 1;
         let is_possible = |node: &NodeId| match barrier.report_of(*node) {
             Some(Report::Declined) => false,
             Some(Report::Covered | Report::Ahead(_)) => true,
-            Some(Report::Awaited) | None => view.alive.contains(node),
+            Some(Report::Awaited) | None => view.alive.contains(node) && !(may_shrink && view.is_impaired(*node)),
         };
         let mut possible: Nodes = replicas.serving.iter().copied().filter(is_possible).collect();
         if !possible.contains(&self.me.node) {
@@ -251,7 +252,7 @@ impl Core {
                 break;
             }
             let unasked = possible.iter().filter(|node| !expected.contains(node));
-            let Some(&node) = unasked.min_by_key(|node| self.hedges.is_slow(**node)) else { break };
+            let Some(&node) = unasked.min_by_key(|node| self.is_slow(**node)) else { break };
             self.ask_for_clock(turn, task, node, barrier);
             expected.push(node);
         }

@@ -1,15 +1,15 @@
 //! Keeps requests in order when their coordinator changes.
 //!
-//! A node that is shutting down still answers the requests forwarded to it before it said so. If one of them is a write
-//! that cannot be retried, the partition's other forwarded requests wait for those answers too, and later ones wait
-//! in their pipelines: the new coordinator may not know the write yet. A killed node sends nothing, so the wait ends after
-//! [`LAST_WORDS_MS`], or earlier if everything can be retried (`retry.rs`). Likewise, when a new view changes the route
-//! to a partition, requests wait until the reads and writes on the old route are answered.
+//! When a new view changes the route to a partition, a connection's requests wait until its reads and writes on the old route
+//! have ended. If that node has failed, they are retried in their order (`retry.rs`). A write that cannot be retried waits
+//! [`LAST_WORDS_MS`] for its answer first, and so do the other requests of its connection.
 
 use std::collections::BTreeSet;
 
+use crate::cluster::SILENCE_MS;
 use crate::core::coordinate::Awaited;
-use crate::core::{Core, LAST_WORDS_MS, Origin, TurnState};
+use crate::core::coordinate::pipeline::{Source, Unstarted};
+use crate::core::{Core, LAST_WORDS_MS, Origin, RetryPolicy, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -19,40 +19,71 @@ use crate::quorum::{Locality, Part, Route};
 /// The requests that are still in flight on the way that a route had before.
 #[derive(Debug, Default)]
 pub(in crate::core) struct OldRoute {
-    /// Each with the time until which its quorum is awaited too.
-    requests: Vec<(Ticket, u64)>,
+    requests: Vec<OldRequest>,
     /// Whether this node has caught up and will coordinate, so that the requests of other nodes wait too.
     is_taking_over: bool,
 }
 
+#[derive(Debug)]
+struct OldRequest {
+    ticket: Ticket,
+    origin: Origin,
+    /// The time until which its quorum is awaited too.
+    until_ms: u64,
+}
+
 impl Core {
-    /// Returns the partitions in which a client's non-retryable write was forwarded to a node that is now unreachable.
-    pub(in crate::core::coordinate) fn partitions_in_doubt(&self) -> BTreeSet<PartitionId> {
-        let is_unreachable = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
+    /// Returns the connections that have forwarded a non-retryable write to a node that is now impaired or unreachable.
+    pub(in crate::core::coordinate) fn connections_in_doubt(&self) -> BTreeSet<(PartitionId, Source)> {
+        let has_failed =
+            |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to) || view.is_impaired(*to));
         let writes = self.pending_requests.values().filter(|pending| {
             let is_from_client = matches!(pending.origin, Origin::Client(_));
             is_from_client
-                && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if is_unreachable(to))
+                && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if has_failed(to))
         });
-        writes.map(|pending| pending.partition).collect()
+        writes.map(|pending| (pending.partition, self.pipelines.source_of(pending.origin))).collect()
     }
 
-    /// Starts waiting for final answers from unreachable nodes, in partitions that have a non-retryable client write
-    /// among those requests or are already waiting.
+    /// Starts waiting for final answers from unreachable nodes, on the connections that are in doubt.
     pub(in crate::core::coordinate) fn await_final_answers(&mut self, turn: &TurnState<'_>) {
         let Some(view) = &self.view else { return };
-        let mut partitions = self.partitions_in_doubt();
-        partitions.extend(self.old_routes.keys().map(|route| route.partition));
+        let in_doubt = self.connections_in_doubt();
         let until_ms = turn.now.mono_ms + LAST_WORDS_MS;
-        for (ticket, pending) in
-            self.pending_requests.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
-        {
+        for (&ticket, pending) in &mut self.pending_requests {
             let route = pending.route();
-            if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, .. } = &mut pending.awaited
+            let origin = pending.origin;
+            if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, unflushed, .. } = &mut pending.awaited
                 && !view.alive.contains(to)
+                && (unflushed.is_some() || in_doubt.contains(&(route.partition, self.pipelines.source_of(origin))))
             {
                 *last_words_ms = Some(until_ms);
-                self.old_routes.entry(route).or_default().requests.push((*ticket, until_ms));
+                self.old_routes.entry(route).or_default().requests.push(OldRequest { ticket, origin, until_ms });
+            }
+        }
+    }
+
+    /// Retries the requests that a silent node has, and those that wait for a bad disk, if another owner can take them.
+    pub(in crate::core::coordinate) fn retry_past_impaired(&mut self, turn: &mut TurnState<'_>) {
+        let Some(view) = self.view.clone() else { return };
+        let in_doubt = self.connections_in_doubt();
+        let mut tickets = Vec::new();
+        for (ticket, pending) in &self.pending_requests {
+            let Awaited::Forwarded { to, read, write, grace_until_ms: None, .. } = &pending.awaited else { continue };
+            let is_stuck = match read {
+                _ if view.is_silent(*to) => read.is_some() || write.is_some(),
+                Some(read) => view.is_impaired(*to) && !self.is_overtaken(*ticket, read),
+                // A zone's only owner has no other node to acknowledge its writes.
+                None => view.is_impaired(*to) && write.is_some() && !view.replicas_on(pending.route()).contains(*to),
+            };
+            let connection = (pending.partition, self.pipelines.source_of(pending.origin));
+            if is_stuck && view.first_hop(pending.route()) != Some(*to) && !in_doubt.contains(&connection) {
+                tickets.push(*ticket);
+            }
+        }
+        for ticket in tickets {
+            if let Some(pending) = self.pending_requests.remove(&ticket) {
+                self.retry_or_fail(turn, ticket, pending);
             }
         }
     }
@@ -65,7 +96,8 @@ impl Core {
             let is_old_route =
                 first != before.next_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
             if is_old_route && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
-                self.old_routes.entry(pending.route()).or_default().requests.push((*ticket, turn.now.mono_ms));
+                let request = OldRequest { ticket: *ticket, origin: pending.origin, until_ms: turn.now.mono_ms };
+                self.old_routes.entry(pending.route()).or_default().requests.push(request);
             }
         }
     }
@@ -77,7 +109,7 @@ impl Core {
             if matches!(&pending.awaited, Awaited::Forwarded { to, read: None, .. } if later_owners().any(|node| node == to))
             {
                 let old = self.old_routes.entry(pending.route()).or_default();
-                old.requests.push((*ticket, now_ms));
+                old.requests.push(OldRequest { ticket: *ticket, origin: pending.origin, until_ms: now_ms });
                 old.is_taking_over = true;
             }
         }
@@ -86,17 +118,62 @@ impl Core {
     /// Returns whether a request must wait, because its coordinator is changing.
     #[inline]
     pub(in crate::core::coordinate) fn awaits_route(&self, view: &View, origin: Origin, request: &Request) -> bool {
+        if !request.is_keyed() {
+            return false;
+        }
+        let is_write = matches!(request.operation, Operation::Write(_));
         let old = self.old_routes.get(&request.route());
-        let waits = match request.operation {
-            Operation::Write(_) => old.is_some() || view.awaits_probes(request.route()),
-            Operation::Read(_) => old.is_some(),
-            _ => false,
-        };
+        if old.is_some_and(|old| old.is_taking_over) {
+            return true;
+        }
+        // A conditional command also waits for the last writes of other connections. Without claims, every request does.
+        let waits_for_all =
+            || !self.handovers.is_enabled || (is_write && self.retry_policy(origin, request) != RetryPolicy::IfGone);
+        let source = self.pipelines.source_of(origin);
+        let is_of_connection = |old: &OldRequest| self.pipelines.source_of(old.origin) == source;
+        let waits = old.is_some_and(|old| waits_for_all() || old.requests.iter().any(is_of_connection))
+            || (is_write && self.awaits_verdict(view, origin, request));
         // A sender keeps its own requests in order, unless this node passes them on.
-        waits
-            && (matches!(origin, Origin::Client(_))
-                || self.role_of(self.me.node, request.partition) == Part::StandIn
-                || old.is_some_and(|old| old.is_taking_over))
+        waits && (matches!(origin, Origin::Client(_)) || self.role_of(self.me.node, request.partition) == Part::StandIn)
+    }
+
+    /// Returns whether a write waits, because it is not known yet whether its coordinator has failed.
+    #[inline]
+    fn awaits_verdict(&self, view: &View, origin: Origin, request: &Request) -> bool {
+        let route = request.route();
+        if !view.conditions.overdue.is_empty() && view.next_hop(route).is_some_and(|to| view.is_overdue(to)) {
+            return true;
+        }
+        if view.bypasses_silent_owner(route) {
+            return self.retry_policy(origin, request) != RetryPolicy::IfGone;
+        }
+        view.awaits_probes(route)
+    }
+
+    /// Returns whether a write that this node is to execute waits for the answer to a ping, which tells whether it was bypassed.
+    #[inline]
+    pub(in crate::core::coordinate) fn awaits_ping(&self, view: &View, origin: Origin, request: &Request) -> bool {
+        let is_in_doubt = match origin {
+            Origin::Node(from, ..) => view.is_overdue(from) || !view.alive.contains(&from),
+            // A write that needs a peer's acknowledgement would wait anyway.
+            Origin::Client(_) => {
+                let majority = || view.replicas_on(request.route()).majority();
+                view.may_be_cut_off() && request.quorum.need(majority()).max_count() > 1
+            }
+        };
+        is_in_doubt && self.handovers.is_enabled
+    }
+
+    /// Returns whether a forwarded request waits because this node is returning, and has met its sender before any owner.
+    #[inline]
+    pub(in crate::core::coordinate) fn awaits_owners(&self, view: &View, next: &Unstarted, now_ms: u64) -> bool {
+        let Origin::Node(.., partition) = next.caller.origin() else { return false };
+        let mut others = view.replicas(partition).serving.iter().filter(|node| **node != view.me);
+        if !self.handovers.is_enabled || others.any(|node| view.alive.contains(node)) {
+            return false;
+        }
+        let resumed_at_ms = self.partitions.get(partition).and_then(|local| local.catch_up.resumed_at_ms);
+        resumed_at_ms.max(self.handovers.bypassed_at_ms).is_some_and(|since_ms| now_ms < since_ms + SILENCE_MS)
     }
 
     /// Forgets the old routes whose requests are answered: in all partitions, or just in one.
@@ -105,18 +182,22 @@ impl Core {
         let last = only.or(self.old_routes.keys().next_back().map(|route| route.partition));
         let (Some(first), Some(last)) = (first, last) else { return };
         let routes = Route::from(first)..=Route { partition: last, locality: Locality::Zone };
-        let ended = self.old_routes.extract_if(routes, |_, old| {
-            old.requests.retain(|(ticket, until_ms)| match self.pending_requests.get(ticket).map(|it| &it.awaited) {
-                // It times out at a tick, and its retry then goes first.
-                Some(Awaited::Forwarded { .. }) => true,
-                // It is now waiting for its quorum.
-                Some(_) => *until_ms > now_ms,
-                None => false,
+        let ended = self.old_routes.extract_if(routes, |route, old| {
+            let count = old.requests.len();
+            old.requests.retain(|OldRequest { ticket, until_ms, .. }| {
+                match self.pending_requests.get(ticket).map(|it| &it.awaited) {
+                    // It times out at a tick, and its retry then goes first.
+                    Some(Awaited::Forwarded { .. }) => true,
+                    // It is now waiting for its quorum.
+                    Some(_) => *until_ms > now_ms,
+                    None => false,
+                }
             });
+            if old.requests.len() < count {
+                self.pipelines.wake(route.partition);
+            }
             old.requests.is_empty()
         });
-        for (route, _) in ended {
-            self.pipelines.wake(route.partition);
-        }
+        ended.for_each(drop);
     }
 }

@@ -5,7 +5,7 @@ use crate::core::coordinate::route::{slack_ms, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, PendingRequest, Task};
 use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
 use crate::id::NodeId;
-use crate::message::{Message, Ticket};
+use crate::message::{History, Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::QuorumCounts;
 
@@ -68,7 +68,8 @@ impl Core {
 
         // An owner takes part in the quorum: it counts the acknowledgements of a write, or sends its clock with a read.
         let is_detour = matches!(hop, Hop::Detour);
-        let counted = if is_read || is_detour { None } else { self.forwarder_quorum(&request) };
+        let history = self.history_to_send(origin, &request);
+        let counted = if is_read || is_detour || history.is_some() { None } else { self.forwarder_quorum(&request) };
         let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
         let placement_digest = match &self.view {
             Some(view) => view.placement,
@@ -86,17 +87,20 @@ impl Core {
             placement_digest,
         };
         if !is_read {
-            self.last_write_forwarded[usize::from(partition.number())] = ticket;
+            self.record_sent(origin, ticket, &request);
         }
         let clock = if is_detour { None } else { self.clock_for_read(&request) };
         let reservation = self.reserve_for_result(turn, &request);
-        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
+        let may_wait_longer = self.may_wait_longer(origin, &request);
+        let pending = PendingRequest { reservation, may_wait_longer, ..task.into_pending(turn, awaited) };
+        self.pending_requests.insert(ticket, pending);
 
-        let message = match clock {
-            Some(clock) => Message::ForwardWithClock(ticket, request, clock),
-            None if is_detour => Message::Detour(ticket, request),
-            None if counted.is_some() => Message::ForwardWrite(ticket, request),
-            None => Message::Forward(ticket, request),
+        let message = match (history, clock) {
+            (Some(history), _) => Message::ForwardAgain(ticket, request, Box::new(History { is_detour, ..history })),
+            (None, Some(clock)) => Message::ForwardWithClock(ticket, request, clock),
+            _ if is_detour => Message::Detour(ticket, request),
+            _ if counted.is_some() => Message::ForwardWrite(ticket, request),
+            _ => Message::Forward(ticket, request),
         };
         // This request must not overtake earlier ones that still wait in a bundle.
         self.bundles.send_before(partition, turn.out);
@@ -117,7 +121,7 @@ impl Core {
             RetryPolicy::IfEnded => (None, copy()),
             RetryPolicy::IfGone => (copy(), None),
         };
-        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None }
+        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None, unflushed: None }
     }
 
     /// Returns this node's clock, if it counts towards the quorum of a read.

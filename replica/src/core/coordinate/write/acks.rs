@@ -1,7 +1,6 @@
 //! Receives the acknowledgements of a write, decides which of them count, and answers at the quorum.
 
 use crate::core::coordinate::{Awaited, PendingRequest};
-use crate::core::durability::WaitFor;
 use crate::core::{Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
@@ -45,12 +44,12 @@ impl Core {
     pub(in crate::core::coordinate) fn answer_write(&mut self, turn: &mut TurnState<'_>, pending: PendingRequest) {
         let Awaited::Write(written) = pending.awaited else { return };
         let has_session = written.seen.is_some();
-        let answer = pending.origin.answer(Answer::Written(Written { receipt: pending.receipt, ..*written }));
+        let answer = Answer::Written(Written { receipt: pending.receipt, ..*written });
         if has_session {
             // State that a session has seen must survive a power loss too.
-            self.emit_after(turn, WaitFor::Promised(self.last_batch_of(pending.partition)), answer);
+            self.answer_when_durable(turn, pending.origin, pending.partition, answer);
         } else {
-            turn.out.push(answer);
+            turn.out.push(pending.origin.answer(answer));
         }
     }
 

@@ -27,6 +27,7 @@ fn share(worker: usize) -> impl Iterator<Item = PartitionId> {
 
 fn start(records: &Arc<Logged>, worker: usize, incarnation: Incarnation) -> (Core, CoreDisk) {
     let disk = Disk {
+        activity: Arc::default(),
         records: Arc::clone(records) as Arc<dyn Engine>,
         jobs: channel().0,
         thread: Arc::default(),

@@ -1,0 +1,313 @@
+//! The one way in which a partition changes its coordinator: an owner *claims* a route before it executes a write on it.
+//!
+//! 1. It asks every other reachable owner for a *grant*.
+//! 2. An owner that grants stops executing, and sends its clock.
+//! 3. The claimant executes once it has all of those clocks, and until it grants in turn.
+//!
+//! So two owners that reach each other never execute side by side, however much their views differ, and each has its
+//! predecessor's writes. Views only choose where requests go. Concurrent claims are ordered as in Ricart and Agrawala's
+//! mutual exclusion (1981).
+//!
+//! A claim does not wait for a silent or unreachable owner. That one claims again when it notices that it was paused, or hears
+//! that it was bypassed.
+
+mod leave;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crdt::Hlc;
+
+use crate::context::Context;
+use crate::core::clock::MAX_DRIFT_MS;
+use crate::core::{Action, Core, Now, TICK_MS, TurnState};
+use crate::id::{NodeId, PARTITIONS, PartitionId};
+use crate::layout::View;
+use crate::message::handover::Handover;
+use crate::message::{HandoverMessage, Message, Ticket};
+use crate::quorum::{Locality, Nodes, Part, Route};
+
+/// The time after which a claim counts as lost, and is sent again.
+const ASK_AGAIN_MS: u64 = 2 * TICK_MS;
+/// The longest wait for an owner with a bad disk, on which its worker may hang.
+const IMPAIRED_WAIT_MS: u64 = 500;
+
+#[derive(Debug)]
+struct Claim {
+    number: u64,
+    /// `None` until it is sent, and after its grants have lapsed.
+    ticket: Option<Ticket>,
+    began_ms: u64,
+    ask_at_ms: u64,
+    grants: BTreeMap<NodeId, Context>,
+    /// The claims of other owners that come after this one.
+    later_claims: BTreeMap<NodeId, Ticket>,
+}
+
+#[derive(Debug)]
+pub(in crate::core) struct Handovers {
+    /// Whether all nodes have [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS).
+    pub(in crate::core) is_enabled: bool,
+    /// The time at which this node last heard that a peer had gone on without it.
+    pub(in crate::core) bypassed_at_ms: Option<u64>,
+    /// For each route, whether this node may execute its writes.
+    held: Box<[bool]>,
+    claims: BTreeMap<Route, Claim>,
+    last_number: u64,
+    /// The claims to grant once this node's current writes have run.
+    due_grants: Vec<(Route, NodeId, Ticket)>,
+    /// How far the wall clock of each other owner is ahead.
+    clock_leads_ms: BTreeMap<NodeId, u64>,
+    /// While this node leaves: the members that may still need it for a partition.
+    needed_by: Option<BTreeSet<(PartitionId, NodeId)>>,
+}
+
+impl Default for Handovers {
+    fn default() -> Self {
+        Self {
+            is_enabled: false,
+            bypassed_at_ms: None,
+            held: vec![false; 2 * usize::from(PARTITIONS)].into(),
+            claims: BTreeMap::new(),
+            last_number: 0,
+            due_grants: Vec::new(),
+            clock_leads_ms: BTreeMap::new(),
+            needed_by: None,
+        }
+    }
+}
+
+#[inline]
+fn index_of(route: Route) -> usize {
+    2 * usize::from(route.partition.number()) + usize::from(route.locality == Locality::Zone)
+}
+
+fn route_of(partition: PartitionId, is_in_zone: bool) -> Route {
+    Route { partition, locality: if is_in_zone { Locality::Zone } else { Locality::Cluster } }
+}
+
+pub(super) fn send(to: NodeId, partition: PartitionId, body: Handover) -> Action {
+    Action::Send(to, Message::Handover(partition, Box::new(HandoverMessage(body))))
+}
+
+impl Handovers {
+    #[inline]
+    pub(super) fn holds(&self, route: Route) -> bool {
+        !self.is_enabled || self.held[index_of(route)]
+    }
+
+    #[inline]
+    pub(in crate::core) fn has_due_grants(&self) -> bool {
+        !self.due_grants.is_empty()
+    }
+
+    /// Lets all grants lapse, because another owner may have executed without this node's.
+    pub(in crate::core) fn lapse(&mut self) {
+        self.held.fill(false);
+        for claim in self.claims.values_mut() {
+            claim.ticket = None;
+            claim.ask_at_ms = 0;
+            claim.grants.clear();
+        }
+    }
+
+    /// As [`Handovers::lapse`]. The time of the pause does not count as a wait for other owners.
+    pub(in crate::core) fn lapse_after_pause(&mut self, pause_ms: u64) {
+        self.lapse();
+        for claim in self.claims.values_mut() {
+            claim.began_ms += pause_ms.saturating_sub(crate::core::SHORT_PAUSE_MS);
+        }
+    }
+
+    /// Lets the grants of one partition lapse.
+    pub(in crate::core) fn lapse_in(&mut self, partition: PartitionId) {
+        for is_in_zone in [false, true] {
+            self.held[index_of(route_of(partition, is_in_zone))] = false;
+        }
+    }
+}
+
+impl Core {
+    /// Returns whether this node may execute a write on a route. If not, it asks for the grants and events that it lacks.
+    #[inline]
+    pub(super) fn claim(&mut self, turn: &mut TurnState<'_>, view: &View, route: Route) -> bool {
+        self.handovers.holds(route) || self.continue_claim(turn, view, route)
+    }
+
+    fn continue_claim(&mut self, turn: &mut TurnState<'_>, view: &View, route: Route) -> bool {
+        let claim = self.handovers.claims.remove(&route);
+        // A stand-in executes only while it reaches no owner.
+        if self.role_of(self.me.node, route.partition) != Part::Owner {
+            return true;
+        }
+        let mut claim = claim.unwrap_or_else(|| {
+            self.handovers.last_number = self.handovers.last_number.saturating_add(1);
+            let (grants, later_claims) = Default::default();
+            let number = self.handovers.last_number;
+            Claim { number, ticket: None, began_ms: turn.now.mono_ms, ask_at_ms: 0, grants, later_claims }
+        });
+        let owners = self.owners_to_ask(view, route);
+        if turn.now.mono_ms >= claim.ask_at_ms {
+            claim.ask_at_ms = turn.now.mono_ms + ASK_AGAIN_MS;
+            let ticket = *claim.ticket.get_or_insert_with(|| self.new_ticket());
+            let is_in_zone = route.locality == Locality::Zone;
+            for node in owners.iter().filter(|node| !claim.grants.contains_key(node)) {
+                let body = Handover::Claim { is_in_zone, ticket, number: claim.number, wall_ms: turn.now.wall_ms };
+                turn.out.push(send(*node, route.partition, body));
+            }
+        }
+        if owners.iter().any(|node| self.awaits_owner(turn, view, route.partition, &claim, *node)) {
+            self.handovers.claims.insert(route, claim);
+            return false;
+        }
+        self.handovers.held[index_of(route)] = true;
+        self.handovers.due_grants.extend(claim.later_claims.into_iter().map(|(node, ticket)| (route, node, ticket)));
+        self.pipelines.wake_later(route.partition);
+        true
+    }
+
+    fn owners_to_ask(&self, view: &View, route: Route) -> Nodes {
+        let others_on = |route| -> Nodes {
+            let owners = view.replicas_on(route).serving.iter().copied();
+            owners.filter(|node| *node != self.me.node && view.alive.contains(node)).collect()
+        };
+        let others = others_on(route);
+        let was_away = self.partitions.get(route.partition).is_some_and(|local| local.catch_up.may_be_stale);
+        // While a zone's only owner was away, another zone has taken its requests.
+        if others.is_empty() && was_away { others_on(route.partition.into()) } else { others }
+    }
+
+    /// Returns whether a claim still waits for an owner's grant or events. It pulls those.
+    fn awaits_owner(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        view: &View,
+        partition: PartitionId,
+        claim: &Claim,
+        node: NodeId,
+    ) -> bool {
+        // An owner whose worker is stuck must not fail the writes, so the wait ends before they time out.
+        let limit_ms = if view.is_impaired(node) { IMPAIRED_WAIT_MS } else { self.retry_timeout_ms() };
+        if view.is_silent(node) || turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms) {
+            return false;
+        }
+        let (Some(clock), Some(local)) = (claim.grants.get(&node), self.partitions.get(partition)) else { return true };
+        if local.clock().has_all_of(clock) || local.is_blocked_on(clock) {
+            return false;
+        }
+        if local.is_behind(node, clock) && !self.jobs.is_busy(partition) {
+            self.pull_if_lacking(turn, partition, node, clock);
+        }
+        true
+    }
+
+    /// Claims the routes that this node coordinates before a write has to wait for that.
+    pub(in crate::core) fn claim_ahead(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
+        for route in [false, view.has_zones()].map(|is_in_zone| route_of(partition, is_in_zone)) {
+            if !self.handovers.holds(route)
+                && view.next_hop(route) == Some(self.me.node)
+                && !view.awaits_probes(route)
+                && self.is_current(partition)
+            {
+                self.continue_claim(turn, view, route);
+            }
+        }
+    }
+
+    /// Repeats or ends the open claims. Each tick and each new view does this.
+    pub(super) fn watch_handovers(&mut self, turn: &mut TurnState<'_>, view: &View) {
+        for route in self.handovers.claims.keys().copied().collect::<Vec<_>>() {
+            self.continue_claim(turn, view, route);
+        }
+        self.ask_to_leave(turn, view);
+    }
+
+    pub(in crate::core) fn on_handover(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        HandoverMessage(body): HandoverMessage,
+    ) {
+        if let Handover::Claim { wall_ms, .. } | Handover::Grant { wall_ms, .. } = body {
+            self.note_clock_lead(from, wall_ms.saturating_sub(turn.now.wall_ms));
+        }
+        match body {
+            Handover::Claim { is_in_zone, ticket, number, .. } => {
+                self.on_claim(turn, from, route_of(partition, is_in_zone), ticket, number);
+            }
+            Handover::Grant { is_in_zone, ticket, clock, .. } => {
+                self.on_grant(turn, from, route_of(partition, is_in_zone), ticket, clock);
+            }
+            Handover::Leave => self.on_leave(turn, from, partition),
+            Handover::MayLeave => self.on_may_leave(from, partition),
+            Handover::Cancel(attempt) => self.cancel_attempt(turn, partition, attempt),
+            Handover::Unflushed { ticket, answer, clock } => self.on_unflushed(turn, from, ticket, *answer, clock),
+            Handover::AskDurable { ticket, clock } => self.on_ask_durable(turn, from, partition, ticket, &clock),
+            Handover::Durable(ticket) => self.on_durable(turn, ticket),
+        }
+    }
+
+    fn on_claim(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ticket: Ticket, number: u64) {
+        self.handovers.last_number = self.handovers.last_number.max(number);
+        if let Some(own) = self.handovers.claims.get_mut(&route)
+            && (own.number, self.me.node) < (number, from)
+        {
+            own.later_claims.insert(from, ticket);
+        } else {
+            self.grant(turn, from, route, ticket);
+        }
+    }
+
+    fn grant(&mut self, turn: &mut TurnState<'_>, to: NodeId, route: Route, ticket: Ticket) {
+        let Some(clock) = self.clock(route.partition).cloned() else { return };
+        let is_in_zone = route.locality == Locality::Zone;
+        // Each zone has its own coordinator.
+        let is_rival = !is_in_zone || self.view.as_ref().is_none_or(|view| !view.is_remote(to));
+        if is_rival {
+            self.handovers.held[index_of(route)] = false;
+            if let Some(own) = self.handovers.claims.get_mut(&route) {
+                own.grants.remove(&to);
+            }
+        }
+        // A job may still add a write. The claimant's term would fail the calls that still await their votes.
+        if self.jobs.is_busy(route.partition) || self.awaits_votes(route) {
+            if !self.handovers.due_grants.contains(&(route, to, ticket)) {
+                self.handovers.due_grants.push((route, to, ticket));
+            }
+            return;
+        }
+        // The deltas go first, so that the claimant need not pull.
+        self.bundles.send_before(route.partition, turn.out);
+        let body = Handover::Grant { is_in_zone, ticket, clock, wall_ms: turn.now.wall_ms };
+        turn.out.push(send(to, route.partition, body));
+    }
+
+    fn on_grant(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ticket: Ticket, clock: Context) {
+        if let Some(claim) = self.handovers.claims.get_mut(&route)
+            && claim.ticket == Some(ticket)
+            && let Some(view) = self.view.clone()
+        {
+            claim.grants.insert(from, clock);
+            self.continue_claim(turn, &view, route);
+        }
+    }
+
+    /// Grants the claims that have waited for this node's writes.
+    pub(in crate::core) fn send_due_grants(&mut self, turn: &mut TurnState<'_>) {
+        for (route, node, ticket) in std::mem::take(&mut self.handovers.due_grants) {
+            self.grant(turn, node, route, ticket);
+        }
+    }
+
+    fn note_clock_lead(&mut self, node: NodeId, lead_ms: u64) {
+        let known_ms = self.handovers.clock_leads_ms.entry(node).or_default();
+        // A message that was delayed shows too little, so the estimate falls slowly.
+        *known_ms = if lead_ms < MAX_DRIFT_MS { lead_ms.max(*known_ms - *known_ms / 64) } else { 0 };
+    }
+
+    /// Dates the next write after all that the other owners have written until now, as far as their clocks are known.
+    pub(super) fn pass_owners_clocks(&mut self, now: Now) {
+        let lead_ms = self.handovers.clock_leads_ms.values().max().copied().unwrap_or(0);
+        self.observe_hlc(Hlc::default().next(now.wall_ms + lead_ms + 1), now.wall_ms);
+    }
+}

@@ -1,0 +1,194 @@
+//! Keeps the earlier attempts of requests, and cancels those that their senders have given up on.
+//! `partition/cancellation.rs` explains why a cancelled attempt does no harm.
+
+use std::collections::BTreeMap;
+
+use crate::core::coordinate::handover::send;
+use crate::core::{Action, Core, Origin, TurnState};
+use crate::id::PartitionId;
+use crate::message::handover::{Attempt, Handover};
+use crate::message::{Change, History};
+use crate::operation::{Answer, Failure, Operation, Request};
+use crate::quorum::Route;
+
+/// The time for which a cancelled attempt is remembered. No connection delays a message for longer.
+const CANCELLED_MS: u64 = 120_000;
+/// The time past a request's timeout for which it may still start.
+const HISTORY_SLACK_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct Attempts {
+    /// The history of each unanswered request that has one. That of another node's request ends at the given time.
+    histories: BTreeMap<Origin, (History, u64)>,
+    /// Each with the time until which it is kept.
+    cancelled: BTreeMap<Attempt, u64>,
+}
+
+impl Attempts {
+    #[inline]
+    pub(in crate::core) fn is_empty(&self) -> bool {
+        self.histories.is_empty()
+    }
+
+    #[inline]
+    pub(in crate::core::coordinate) fn history(&self, origin: Origin) -> Option<&History> {
+        self.histories.get(&origin).map(|(history, _)| history)
+    }
+
+    pub(super) fn history_mut(&mut self, origin: Origin) -> &mut History {
+        &mut self.histories.entry(origin).or_default().0
+    }
+
+    /// Returns whether a request is the retry of a write.
+    #[inline]
+    pub(in crate::core::coordinate) fn is_retry(&self, origin: Origin) -> bool {
+        self.history(origin).is_some_and(|history| !history.abandoned.is_empty())
+    }
+
+    /// Forgets the histories of the clients' requests that these actions answer. A retried write that fails may take effect.
+    pub(in crate::core) fn end(&mut self, actions: &mut [Action]) {
+        for action in actions {
+            if let Action::Answer(id, answer) = action
+                && let Some((history, _)) = self.histories.remove(&Origin::Client(*id))
+                && let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
+            {
+                *may_take_effect |= !history.abandoned.is_empty();
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Keeps the history of another node's request.
+    pub(in crate::core) fn note_history(&mut self, now_ms: u64, origin: Origin, request: &Request, history: History) {
+        let until_ms = (now_ms + HISTORY_SLACK_MS).saturating_add(self.timeout_ms(request));
+        self.attempts.histories.insert(origin, (history, until_ms));
+    }
+
+    pub(in crate::core::coordinate) fn forget_old_attempts(&mut self, now_ms: u64) {
+        self.attempts.cancelled.retain(|_, until_ms| *until_ms > now_ms);
+        self.attempts.histories.retain(|origin, (_, until_ms)| match origin {
+            Origin::Client(_) => true,
+            Origin::Node(.., partition) => *until_ms > now_ms || self.jobs.is_busy(*partition),
+        });
+    }
+
+    /// Returns the attempt under which the client's node knows another node's request.
+    fn attempt_of(&self, origin: Origin) -> Option<Attempt> {
+        let Origin::Node(sender, ticket, _) = origin else { return None };
+        let first_hop = self.attempts.history(origin).and_then(|history| history.first_hop);
+        first_hop.or(Some(Attempt { sender, ticket, receiver: self.me.node }))
+    }
+
+    /// Returns the history that a request takes to the next node, if it has one.
+    pub(in crate::core::coordinate) fn history_to_send(&self, origin: Origin, request: &Request) -> Option<History> {
+        if !self.handovers.is_enabled {
+            return None;
+        }
+        let history = self.attempts.history(origin).cloned();
+        match self.attempt_of(origin) {
+            first_hop @ Some(_) if matches!(request.operation, Operation::Write(_)) => {
+                Some(History { first_hop, ..history.unwrap_or_default() })
+            }
+            _ => history,
+        }
+    }
+
+    #[inline]
+    pub(in crate::core::coordinate) fn is_cancelled(&self, origin: Origin) -> bool {
+        let cancelled = &self.attempts.cancelled;
+        !cancelled.is_empty() && self.attempt_of(origin).is_some_and(|attempt| cancelled.contains_key(&attempt))
+    }
+
+    /// Returns whether the retry of a read could see a later write of its connection in this copy.
+    #[inline]
+    pub(in crate::core::coordinate) fn could_see_later_write(&self, origin: Origin, partition: PartitionId) -> bool {
+        let Some(first) = self.attempts.history(origin).and_then(|history| history.must_not_see) else { return false };
+        // A write that the first node has passed on has this node's dots.
+        let was_passed_on =
+            self.attempts.histories.keys().any(
+                |other| matches!(other, Origin::Node(from, _, of) if *from == first.actor.node && *of == partition),
+            );
+        was_passed_on || self.clock(partition).is_none_or(|clock| clock.contains(&first))
+    }
+
+    /// Returns the changes that cancel the earlier attempts of a write which has made these.
+    pub(in crate::core::coordinate) fn cancel_abandoned(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        origin: Origin,
+        partition: PartitionId,
+        retried: &[Change],
+    ) -> Vec<Change> {
+        let abandoned = self.attempts.history(origin).map(|history| history.abandoned.clone()).unwrap_or_default();
+        self.write_cancellations(turn, partition, &abandoned, retried)
+    }
+
+    /// Has the next coordinator cancel a write that is not retried.
+    pub(super) fn request_cancellation(&mut self, turn: &mut TurnState<'_>, route: Route, attempt: Attempt) {
+        match self.view.as_ref().and_then(|view| view.first_hop(route)) {
+            Some(to) if to != self.me.node => turn.out.push(send(to, route.partition, Handover::Cancel(attempt))),
+            _ => self.cancel_attempt(turn, route.partition, attempt),
+        }
+    }
+
+    pub(in crate::core::coordinate) fn cancel_attempt(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        attempt: Attempt,
+    ) {
+        if self.can_write_notes(partition) {
+            let changes = self.write_cancellations(turn, partition, &[attempt], &[]);
+            self.send_unacknowledged(turn, partition, &changes);
+        }
+    }
+
+    fn can_write_notes(&self, partition: PartitionId) -> bool {
+        self.is_replica(partition)
+            && self.can_be_read_now(partition)
+            && !self.needs_incarnation
+            && !self.jobs.is_busy(partition)
+    }
+
+    fn write_cancellations(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        attempts: &[Attempt],
+        retried: &[Change],
+    ) -> Vec<Change> {
+        let env = self.env(turn.now);
+        let written = self.transact(turn, partition, |local, txn| local.cancel(txn, env, attempts, retried));
+        written.unwrap_or_else(|why| {
+            turn.out.push(Action::Alarm(format!("partition {partition}: cannot cancel a write: {why:?}")));
+            Vec::new()
+        })
+    }
+
+    /// Applies the partition's cancellations to all that has arrived. It precedes every request.
+    #[inline]
+    pub(in crate::core) fn apply_cancellations(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        if self.partitions.get(partition).is_some_and(|local| local.has_due_cancellations()) {
+            self.apply_due_cancellations(turn, partition);
+        }
+    }
+
+    #[cold]
+    fn apply_due_cancellations(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        if !self.can_write_notes(partition) {
+            return;
+        }
+        let env = self.env(turn.now);
+        match self.transact(turn, partition, |local, txn| local.apply_cancellations(txn, env)) {
+            Ok((attempts, changes)) => {
+                let until_ms = turn.now.mono_ms + CANCELLED_MS;
+                self.attempts.cancelled.extend(attempts.into_iter().map(|attempt| (attempt, until_ms)));
+                self.send_unacknowledged(turn, partition, &changes);
+            }
+            Err(why) => {
+                turn.out.push(Action::Alarm(format!("partition {partition}: cannot apply its cancellations: {why:?}")));
+            }
+        }
+    }
+}

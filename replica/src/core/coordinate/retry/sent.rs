@@ -1,0 +1,81 @@
+//! The order of the forwarded writes that have no result yet.
+
+use std::collections::VecDeque;
+
+use crate::core::coordinate::Awaited;
+use crate::core::coordinate::pipeline::{Source, only_key_of};
+use crate::core::{Core, Origin};
+use crate::id::{PARTITIONS, PartitionId};
+use crate::message::Ticket;
+use crate::operation::Request;
+
+#[derive(Debug)]
+struct SentWrite {
+    ticket: Ticket,
+    source: Source,
+    /// `None` if it may change any key.
+    key_hash: Option<u64>,
+    /// Whether a later write of its connection to the same key has a result. A retry would undo that one.
+    is_overtaken: bool,
+}
+
+/// By partition number, in the order of their tickets. A write that has failed stays until the next tick.
+#[derive(Debug)]
+pub(in crate::core) struct SentWrites(Box<[VecDeque<SentWrite>]>);
+
+impl Default for SentWrites {
+    fn default() -> Self {
+        Self((0..PARTITIONS).map(|_| VecDeque::new()).collect())
+    }
+}
+
+impl Core {
+    fn sent_writes(&self, partition: PartitionId) -> &VecDeque<SentWrite> {
+        &self.sent_writes.0[usize::from(partition.number())]
+    }
+
+    #[inline]
+    pub(in crate::core::coordinate) fn record_sent(&mut self, origin: Origin, ticket: Ticket, write: &Request) {
+        let source = self.pipelines.source_of(origin);
+        let sent = SentWrite { ticket, source, key_hash: only_key_of(write), is_overtaken: false };
+        self.sent_writes.0[usize::from(write.partition.number())].push_back(sent);
+    }
+
+    /// Records that a forwarded write was executed.
+    #[inline]
+    pub(in crate::core::coordinate) fn record_executed(&mut self, partition: PartitionId, ticket: Ticket) {
+        let sent = &mut self.sent_writes.0[usize::from(partition.number())];
+        if sent.pop_front_if(|first| first.ticket == ticket).is_some() {
+            return;
+        }
+        let Ok(index) = sent.binary_search_by_key(&ticket, |write| write.ticket) else { return };
+        let Some(executed) = sent.remove(index) else { return };
+        for earlier in sent.range_mut(..index).filter(|earlier| earlier.source == executed.source) {
+            earlier.is_overtaken |= earlier.key_hash.zip(executed.key_hash).is_none_or(|(one, other)| one == other);
+        }
+    }
+
+    pub(super) fn is_write_overtaken(&self, partition: PartitionId, ticket: Ticket) -> bool {
+        let sent = self.sent_writes(partition);
+        sent.binary_search_by_key(&ticket, |write| write.ticket).is_ok_and(|index| sent[index].is_overtaken)
+    }
+
+    /// Returns whether a forwarded write of this sender's connection has produced neither an answer nor a delta yet.
+    pub(in crate::core::coordinate) fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
+        let source = self.pipelines.source_of(origin);
+        self.sent_writes(partition).iter().any(|write| write.source == source && self.awaits_result(write.ticket))
+    }
+
+    pub(super) fn awaits_result(&self, ticket: Ticket) -> bool {
+        let pending = self.pending_requests.get(&ticket);
+        self.queue.is_forwarded(ticket) || pending.is_some_and(|it| matches!(it.awaited, Awaited::Forwarded { .. }))
+    }
+
+    pub(in crate::core::coordinate) fn forget_failed_writes(&mut self) {
+        let mut all = std::mem::take(&mut self.sent_writes.0);
+        for sent in all.iter_mut().filter(|sent| !sent.is_empty()) {
+            sent.retain(|write| self.awaits_result(write.ticket));
+        }
+        self.sent_writes.0 = all;
+    }
+}

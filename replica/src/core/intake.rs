@@ -1,0 +1,40 @@
+//! A node without room stores only the removals of other nodes. It catches up like one that was down.
+
+use crdt::Content;
+
+use crate::core::{Core, TICKS_PER_ROUND};
+use crate::id::{Entry, PartitionId};
+use crate::message::{Change, Page};
+use crate::model::feed;
+
+/// Without room, a partition is pulled in one of this many rounds, since most pages are then dropped.
+const ROUNDS_PER_PULL: u64 = 16;
+
+fn is_data(entry: &Entry) -> bool {
+    !matches!(entry.content, Content::Reset { .. })
+}
+
+impl Core {
+    /// Sets whether the store can take more data from other nodes. If not, the core refuses their writes, except for removals.
+    /// Refusing the requests of clients is up to the shell.
+    pub fn set_has_room(&mut self, has_room: bool) {
+        self.has_room = has_room;
+    }
+
+    pub(super) fn has_room_for_delta(&self, changes: &[Change], must_be_held: bool) -> bool {
+        let adds_data = |change: &Change| {
+            change.entry.as_ref().is_some_and(is_data) && !change.place.key().is_some_and(feed::is_hidden)
+        };
+        self.has_room || !(must_be_held || changes.iter().any(adds_data))
+    }
+
+    pub(super) fn has_room_for_page(&self, page: &Page) -> bool {
+        let mut cells = page.keys().iter().filter(|key| !feed::is_hidden(&key.key.0)).flat_map(|key| &key.cells);
+        self.has_room || !cells.any(|(_, cell)| cell.live.iter().any(|(_, entry)| is_data(entry)))
+    }
+
+    pub(super) fn may_pull(&self, partition: PartitionId) -> bool {
+        let round = self.tick_count / TICKS_PER_ROUND;
+        self.has_room || (round + u64::from(partition.number())).is_multiple_of(ROUNDS_PER_PULL)
+    }
+}
