@@ -2,4 +2,5 @@
 
 mod faults;
 mod feed;
+mod sick_node;
 mod terms;
