@@ -140,6 +140,14 @@ impl Core {
         answer: Answer,
     ) {
         self.promote(turn, ticket);
+        // A node that hears no acknowledgements fails its writes. Their retries are due anyway.
+        if matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: true, .. }))
+            && let Some(pending) = self.pending_requests.get(&ticket)
+            && let Awaited::Forwarded { to, write: Some(_), .. } = pending.awaited
+            && self.view.as_ref().is_some_and(|view| view.is_silent(to) || !view.alive.contains(&to))
+        {
+            return;
+        }
         let Some(pending) = self.pending_requests.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);
