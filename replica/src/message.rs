@@ -317,7 +317,7 @@ pub enum Message {
     Detour(Ticket, Request),
     /// A read or a listing forwarded by an owner, with its clock, which counts towards the read quorum.
     ForwardWithClock(Ticket, Request, Box<Context>),
-    /// A retry, or a write that its first receiver passes on.
+    /// A retry, or a write that its first receiver forwards again.
     ForwardAgain(Ticket, Request, Box<History>),
     /// A step of a change of coordinator.
     Handover(PartitionId, Box<HandoverMessage>),

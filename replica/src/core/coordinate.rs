@@ -194,7 +194,7 @@ impl Core {
         // The first attempt is recognized by the retry's entries. So the retry skips none, and is dated after it.
         if self.attempts.is_retry(origin) {
             task.exposure = Exposure::Events;
-            self.pass_owners_clocks(turn.now);
+            self.advance_past_owner_clocks(turn.now);
         }
         // The answer may show the client any dot minted so far.
         if task.exposure == Exposure::Events

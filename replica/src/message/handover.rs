@@ -49,12 +49,12 @@ pub(crate) struct Attempt {
 /// The earlier hops and attempts of a [request that is forwarded again](crate::Message::ForwardAgain).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The first hop of a write that a node has passed on.
+    /// The first hop of a write that a node has forwarded again.
     pub(crate) first_hop: Option<Attempt>,
     /// The attempts that its sender has given up on.
     pub(crate) abandoned: Vec<Attempt>,
     /// For a read: the first event that may be a later write of its connection.
     pub(crate) must_not_see: Option<Dot>,
-    /// Whether the receiver is to pass it on, as a [`Message::Detour`](crate::Message::Detour).
+    /// Whether the receiver is to forward it, as a [`Message::Detour`](crate::Message::Detour).
     pub(crate) is_detour: bool,
 }

@@ -134,9 +134,10 @@ impl World<'_> {
         self.schedule(self.now_ms + PING_MS, SimEvent::Ping(boot));
         let sickness = self.sickness_of(n);
         let node = &mut self.nodes[n];
-        let Some((core, _)) = node.process.as_mut().filter(|_| node.capabilities.has(Capabilities::HANDOVERS)) else {
+        if !node.capabilities.has(Capabilities::HANDOVERS) {
             return;
-        };
+        }
+        let Some((core, _)) = &mut node.process else { return };
         if core.has_handed_over() {
             return self.stop_cleanly(n);
         }

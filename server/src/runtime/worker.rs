@@ -319,13 +319,13 @@ impl Worker {
         self.backlog_bytes as u64 > self.node.config.backlog_bytes.get() / self.node.workers() as u64
     }
 
-    /// Returns the disk backlog if writes are refused for it. A node that has stepped aside passes them on instead.
+    /// Returns the disk backlog if writes are refused for it. A node that has stepped aside forwards them instead.
     fn excess_backlog(&self) -> Option<u64> {
-        let is_refused = self.is_backlog_full() && !self.can_pass_writes_on();
+        let is_refused = self.is_backlog_full() && !self.can_forward_writes();
         is_refused.then_some(self.backlog_bytes as u64)
     }
 
-    fn can_pass_writes_on(&self) -> bool {
+    fn can_forward_writes(&self) -> bool {
         let view = self.node.view();
         view.has_stepped_aside(self.node.id) && view.members.replicas() > 1
     }
@@ -527,7 +527,7 @@ impl WorkerRef {
             worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
             let is_busy = worker.is_backlog_full();
             // Peers wait for a node that is briefly behind. One that has stepped aside refuses their deltas, and catches up later.
-            let refuses_deltas = (is_busy || is_behind) && worker.can_pass_writes_on();
+            let refuses_deltas = (is_busy || is_behind) && worker.can_forward_writes();
             shard.core.set_has_room(!refuses_deltas);
             drop(shard);
             if worker.node.awaits_eviction() {

@@ -306,7 +306,7 @@ impl Core {
     }
 
     /// Dates the next write after all that the other owners have written until now, as far as their clocks are known.
-    pub(super) fn pass_owners_clocks(&mut self, now: Now) {
+    pub(super) fn advance_past_owner_clocks(&mut self, now: Now) {
         let lead_ms = self.handovers.clock_leads_ms.values().max().copied().unwrap_or(0);
         self.observe_hlc(Hlc::default().next(now.wall_ms + lead_ms + 1), now.wall_ms);
     }

@@ -114,13 +114,18 @@ impl Core {
         let Awaited::Forwarded { to, read, write, unflushed, .. } = &mut pending.awaited else { return None };
         if let Some(request) = read {
             if self.is_overtaken(ticket, request) {
-                let may_retry = unflushed.is_none() && matches!(pending.origin, Origin::Client(_));
-                let first = self.first_event_after(ticket, request).filter(|_| may_retry)?;
+                if unflushed.is_some() || !matches!(pending.origin, Origin::Client(_)) {
+                    return None;
+                }
+                let first = self.first_event_after(ticket, request)?;
                 self.attempts.history_mut(pending.origin).must_not_see.get_or_insert(first);
             }
             return read.take();
         }
-        let request = write.take().filter(|_| !self.is_write_overtaken(pending.partition, ticket))?;
+        let request = write.take()?;
+        if self.is_write_overtaken(pending.partition, ticket) {
+            return None;
+        }
         let attempt = Attempt { sender: self.me.node, ticket, receiver: *to };
         self.attempts.history_mut(pending.origin).abandoned.push(attempt);
         Some(request)

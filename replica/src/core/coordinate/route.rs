@@ -165,7 +165,7 @@ impl Core {
             if next.is_none() && !coordinates && request.is_keyed() {
                 next = self.relay_target(request.route(), from);
             }
-            // The sender may have passed it on because it cannot execute it itself.
+            // The sender may have forwarded it because it cannot execute it itself.
             if next.is_none() && self.has_stepped_aside() {
                 next = self.relay_target(request.route(), from);
             }

@@ -88,7 +88,7 @@ impl Core {
             NextHop::Node(to, hop) => (to, hop),
             NextHop::None(failure) => return Decision::Fail(failure),
         };
-        // A write that this node passes on cannot be retried, so it needs a link that is known to work.
+        // Another node's write that this one forwards cannot be retried, so it needs a link that is known to work.
         let is_write = matches!(next.request.operation, Operation::Write(_));
         if is_write && view.is_overdue(to) && matches!(next.caller.origin(), Origin::Node(..)) {
             return Decision::Wait;

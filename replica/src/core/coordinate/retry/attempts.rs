@@ -104,12 +104,12 @@ impl Core {
     #[inline]
     pub(in crate::core::coordinate) fn could_see_later_write(&self, origin: Origin, partition: PartitionId) -> bool {
         let Some(first) = self.attempts.history(origin).and_then(|history| history.must_not_see) else { return false };
-        // A write that the first node has passed on has this node's dots.
-        let was_passed_on =
+        // A write that the first node has forwarded here has this node's dots.
+        let was_forwarded_here =
             self.attempts.histories.keys().any(
                 |other| matches!(other, Origin::Node(from, _, of) if *from == first.actor.node && *of == partition),
             );
-        was_passed_on || self.clock(partition).is_none_or(|clock| clock.contains(&first))
+        was_forwarded_here || self.clock(partition).is_none_or(|clock| clock.contains(&first))
     }
 
     /// Returns the changes that cancel the earlier attempts of a write which has made these.
