@@ -13,6 +13,8 @@ x-settings: &settings
   DOTTED_REQUIREPASS: ${DOTTED_PASSWORD:?set DOTTED_PASSWORD to the password for clients}
   # The peer port is reachable only on this file's own network.
   DOTTED_UNPROTECTED: "yes"
+  # The nodes found a cluster only if all three are new.
+  DOTTED_JOIN: "n1:16379,n2:16379,n3:16379"
 
 services:
   n1:
@@ -25,14 +27,14 @@ services:
     <<: *node
     pull_policy: never
     depends_on: [n1]
-    environment: {<<: *settings, DOTTED_NAME: n2, DOTTED_ADVERTISE: n2, DOTTED_JOIN: "n1:16379,n3:16379"}
+    environment: {<<: *settings, DOTTED_NAME: n2, DOTTED_ADVERTISE: n2}
     ports: ["127.0.0.1:6380:6379"]
     volumes: ["n2:/data"]
   n3:
     <<: *node
     pull_policy: never
     depends_on: [n1]
-    environment: {<<: *settings, DOTTED_NAME: n3, DOTTED_ADVERTISE: n3, DOTTED_JOIN: "n1:16379,n2:16379"}
+    environment: {<<: *settings, DOTTED_NAME: n3, DOTTED_ADVERTISE: n3}
     ports: ["127.0.0.1:6381:6379"]
     volumes: ["n3:/data"]
 

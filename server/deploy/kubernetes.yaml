@@ -79,19 +79,13 @@ spec:
         - name: dotted
           image: dotted
           imagePullPolicy: IfNotPresent
-          # The first pod founds the cluster, unless one is serving already.
-          command:
-            - sh
-            - -c
-            - |
-              if [ "${DOTTED_NAME##*-}" != 0 ] || dotted status --alive --node dotted:6379 >/dev/null 2>&1; then
-                export DOTTED_JOIN=dotted-peers:16379
-              fi
-              exec dotted serve
+          command: [dotted, serve]
           env:
             - {name: DOTTED_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: DOTTED_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: DOTTED_REQUIREPASS, valueFrom: {secretKeyRef: {name: dotted, key: password}}}
+            # The pods found a cluster once this name lists three (DOTTED_REPLICAS), and all that it lists are new.
+            - {name: DOTTED_JOIN, value: "dotted-peers:16379"}
             - {name: DOTTED_UNPROTECTED, value: "yes"}
             - {name: DOTTED_HTTP, value: "0.0.0.0:8001"}
             # These fit the resources below. Data beyond the cache is read from disk.

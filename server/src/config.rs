@@ -197,7 +197,8 @@ pub struct ServeOptions {
     #[command(flatten)]
     pub seeds: Seeds,
     /// Join the cluster of the nodes at these peer addresses, separated by commas. A new node tries for ten seconds, then
-    /// exits. A member resolves and dials them whenever another member is unreachable.
+    /// exits. New nodes that all have the same list, themselves included, wait five minutes for each other and found a
+    /// cluster. A member resolves and dials the addresses whenever another member is unreachable.
     #[arg(long, value_name = "HOST:PEER-PORT", value_parser = Place::with_port, action = ArgAction::Append, value_delimiter = ',')]
     pub join: Option<Place>,
     /// The host, and optionally the client port, that this node advertises to clients and other nodes. Set it if the
@@ -363,12 +364,6 @@ impl ServeOptions {
     #[must_use]
     pub fn promises_no_disk(&self) -> bool {
         self.is_in_memory() || self.durability == Durability::None
-    }
-
-    /// Returns the free space of the data directory's disk, or `None` if the node is in memory or the query fails.
-    pub(crate) fn free_bytes(&self) -> Option<u64> {
-        let stats = rustix::fs::statvfs(&self.data).ok().filter(|_| !self.is_in_memory())?;
-        Some(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 }
 

@@ -188,7 +188,7 @@ impl fmt::Display for Error {
             Error::JoinsOthers(address) => write!(
                 f,
                 "the node at {address}, given with --join, has not joined a cluster itself: start one node without \
-                 --join to create the cluster"
+                 --join to create the cluster, or give every node the addresses of all"
             ),
             Error::NowhereToReach(address) => {
                 write!(f, "other nodes cannot reach this one at {address}, a wildcard address: set --advertise HOST")

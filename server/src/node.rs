@@ -1,5 +1,6 @@
 //! The state that a node's threads share.
 
+pub(crate) mod bootstrap;
 pub(crate) mod budget;
 mod clock;
 pub(crate) mod conditions;
@@ -246,6 +247,8 @@ pub(crate) struct Storage {
     pub(crate) losses: Losses,
     pub(crate) scrubs: Scrubs,
     pub(crate) live_bytes: LiveBytes,
+    /// The size of fjall's tables at the last measurement, which may wait for the disk.
+    pub(crate) table_bytes: AtomicU64,
     /// Keeps other processes out of the directory.
     pub(crate) _lock: Option<File>,
 }

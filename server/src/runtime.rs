@@ -5,5 +5,6 @@ pub(crate) mod dial;
 pub(crate) mod discover;
 pub(crate) mod listen;
 pub mod outbox;
+pub(crate) mod seeds;
 mod throttle;
 pub mod worker;

@@ -8,4 +8,5 @@ pub mod identity;
 pub(crate) mod losses;
 pub mod node_file;
 pub(crate) mod scrub;
+pub(crate) mod space;
 pub(crate) mod uploads;

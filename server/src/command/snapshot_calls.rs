@@ -25,8 +25,12 @@ pub(super) type Scanned = (Vec<(ByteString, Page)>, Option<ByteString>);
 pub(super) fn execute(call: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
     let (id, call) = postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?;
     let read = |read: &dyn Fn(&mut Keys<'_, '_>) -> Result<Vec<u8>, Failure>| {
-        let lost =
-            || Failure::Application(format!("{SNAPSHOT_LOST}, as a node has come or gone, or it was not used").into());
+        let lost = || match node.frozen.end_reason(id) {
+            Some(reason) => Failure::Application(reason.into()),
+            None => {
+                Failure::Application(format!("{SNAPSHOT_LOST}, as a node has come or gone, or it was not used").into())
+            }
+        };
         let held = node.frozen.get(id, keys.partition()).ok_or_else(lost)?;
         let (frozen, store) = &mut *held.lock().unwrap_or_else(PoisonError::into_inner);
         frozen.read(store, read)

@@ -15,6 +15,7 @@ use crate::node::Node;
 use crate::node::quotas::UserReport;
 use crate::node::ready::Readiness;
 use crate::os::memory::resident_bytes;
+use crate::storage::engine::EngineKind;
 use crate::telemetry::latency::HistogramCollector;
 
 /// The replication lag between this node and a peer, in events.
@@ -155,10 +156,11 @@ fn register_storage(registry: &mut Registry, node: &Node) {
     ] {
         gauge(registry, name, help, value);
     }
-    if let Some(bytes) = node.options.free_bytes() {
+    if let Some(bytes) = node.free_disk_bytes() {
         gauge(registry, "disk_free_bytes", "Free space on the file system of the data directory", bytes);
     }
-    if let Some(bytes) = node.disk.table_bytes() {
+    if node.options.engine() == EngineKind::Fjall {
+        let bytes = node.storage.table_bytes.load(Ordering::Relaxed);
         gauge(registry, "disk_table_bytes", "Size of the engine's tables, with space that awaits compaction", bytes);
     }
     for (name, help, value) in [
@@ -227,6 +229,7 @@ fn register_health(registry: &mut Registry, node: &Node) {
         ("unacknowledged_losses", "Losses of data that no peer has repaired", node.storage.losses.all().len()),
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
         ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),
+        ("disk_full", "1 if the disk of this node has only its reserve left", node.disk.space.level().is_full.into()),
         ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
     ] {
         gauge(registry, name, help, value as u64);

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Instant;
 
 use replica::{Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, View};
 
+use crate::node::bootstrap::Bootstrap;
 use crate::node::holdings::PartitionChanges;
 use crate::node::mailbox::ToWorker;
 use crate::node::zones::ZoneLags;
@@ -35,6 +37,9 @@ pub(crate) struct Membership {
     pub(crate) partition_changes: PartitionChanges,
     pub(crate) zone_lags: ZoneLags,
     pub(crate) join: Join,
+    /// When it last told a node with a better claim to found the cluster that it has none.
+    pub(crate) deferred_at: Mutex<Option<Instant>>,
+    pub(crate) bootstrap: Bootstrap,
 }
 
 /// The state with which a node comes to a cluster.
@@ -60,6 +65,8 @@ impl Membership {
             partition_changes: PartitionChanges::default(),
             zone_lags: ZoneLags::default(),
             join,
+            deferred_at: Mutex::new(None),
+            bootstrap: Bootstrap::default(),
         }
     }
 }
@@ -219,6 +226,7 @@ impl Node {
         }
         self.membership.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
         self.report_reachability(&before, &view);
+        self.membership.bootstrap.note_view(&view);
         self.apply_slots(decisions);
         self.apply_notifications(decisions);
         self.sync.rooms.note_new_view();

@@ -280,9 +280,19 @@ impl Node {
         }
     }
 
-    /// Returns the error for commands that add data, if the keys exceed a limit and none can be evicted.
+    /// Returns the free space of the data directory's file system at the last measurement, if the node has one.
+    pub(crate) fn free_disk_bytes(&self) -> Option<u64> {
+        if self.options.is_in_memory() { None } else { Some(self.disk.space.level().volume.free) }
+    }
+
+    /// Returns the error for commands that add data, if the disk is full, or the keys exceed a limit and none can be evicted.
     #[inline]
     pub(crate) fn out_of_memory(&self) -> Option<Reply> {
+        if self.disk.space.refuses_data.load(Relaxed) {
+            return Some(Reply::error(
+                "OOM command not allowed when the disk is full: delete keys, or free some space.",
+            ));
+        }
         (self.is_over_limit() && !self.can_evict()).then(|| {
             Reply::error(match self.config.max_memory.get() {
                 limit @ 1.. if self.memory.used_bytes() > limit => {

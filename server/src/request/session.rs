@@ -70,6 +70,8 @@ pub struct Session {
     pub(crate) database: Namespace,
     /// Whether its commands count as uses of their keys: `CLIENT NO-TOUCH` is off.
     pub(crate) touches_keys: bool,
+    /// Whether the node itself uses it, to load or save its RDB file.
+    pub(crate) is_for_rdb_file: bool,
     /// Whether it watches a key with a conditional quorum. Its reads must then show all that `WATCH` has seen.
     pub(crate) watches_in_term: bool,
     /// Whether the current command's key was empty when the command had its turn behind the blocked clients.
@@ -303,6 +305,7 @@ impl Session {
             replies: Replies::On,
             database: Namespace::default(),
             touches_keys: true,
+            is_for_rdb_file: false,
             watches_in_term: false,
             has_found_key_empty: false,
             is_in_call: false,

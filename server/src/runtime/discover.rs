@@ -1,4 +1,4 @@
-//! Discovery: finds a member at the `--join` addresses, and finds members again that have restarted at other addresses.
+//! Discovery: finds members again that have restarted at other addresses.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,23 +6,18 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use replica::{Cluster, NodeId, Undecided};
+use replica::{Cluster, Undecided};
 use tokio::net::lookup_host;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::cold;
 use crate::config::ServeOptions;
 use crate::error::Error;
-use crate::keyspace::slots;
 use crate::net::address::{Place, is_local_ip};
 use crate::node::Node;
 use crate::peer::lane::Lane;
-use crate::peer::{REDIAL_TIME, REFUSAL_GRACE_TIME};
-use crate::runtime::dial::{DialledNode, dial};
-use crate::runtime::listen::probe_error;
+use crate::runtime::dial::dial;
 
-/// How long a new node looks for a member.
-const JOIN_TIME: Duration = Duration::from_secs(10);
 /// The pause between two searches for silent members.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// How long a search waits for the resolver.
@@ -58,77 +53,10 @@ pub(crate) fn declare_node(
     cluster.declare(HOST, name.as_ref().map(String::as_bytes), out).map_err(refused("--advertise"))
 }
 
-async fn resolve(address: &Place) -> Result<Vec<SocketAddr>, Error> {
+pub(super) async fn resolve(address: &Place) -> Result<Vec<SocketAddr>, Error> {
     let found = timeout(RESOLVE_TIME, lookup_host((address.host(), address.port().unwrap_or(0)))).await;
     let found = found.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
     found.map(Iterator::collect).map_err(|why| Error::Unresolved(address.to_string(), why))
-}
-
-/// Finds a member at one of the `--join` addresses. Returns its id and the address at which it answered.
-pub(crate) async fn find_seed(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
-    let deadline = Instant::now() + JOIN_TIME;
-    let mut refused_since = None;
-    loop {
-        // A name may resolve differently at the next attempt.
-        match try_seeds(node).await {
-            found @ (Ok(_) | Err(Error::OtherSlots { .. } | Error::OwnKeys(_))) => return found,
-            Err(error @ (Error::Refused(..) | Error::IdInUse(..))) => {
-                if refused_since.is_none() {
-                    // Log now: a former member may continue with the nodes that it knows, and cancel this search.
-                    tracing::warn!("{error}");
-                }
-                let since = *refused_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > REFUSAL_GRACE_TIME {
-                    return Err(error);
-                }
-                sleep(REDIAL_TIME).await;
-            }
-            Err(error) if Instant::now() > deadline => return Err(error),
-            Err(_) => sleep(REDIAL_TIME).await,
-        }
-    }
-}
-
-/// Dials every address of every seed once. If all fail, a refusal is preferred.
-async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
-    let mut last = Error::JoinsItself(node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(","));
-    let mut note = |why: Error| {
-        if !matches!(last, Error::Refused(..) | Error::IdInUse(..)) {
-            last = why;
-        }
-    };
-    for resolved in join_all(node.options.seeds().map(resolve)).await {
-        // A name that covers several nodes may include this one.
-        let addresses = resolved.map_err(&mut note).into_iter().flatten();
-        for address in addresses.filter(|address| *address != node.peer_address()) {
-            match dial(address, node, Lane::Bulk).await {
-                Ok(other) if !other.is_member => note(Error::JoinsOthers(address)),
-                Ok(other) => return check_joinable(node, &other, address).await.map(|()| (other.node, address)),
-                Err(why) => note(why),
-            }
-        }
-    }
-    Err(last)
-}
-
-async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -> Result<(), Error> {
-    match node.membership.join.brought_keys_in_one_slot {
-        Some(are_one) if are_one != slots::peer_is_one_slot(other.capabilities) => {
-            Err(Error::OtherSlots { address, are_one })
-        }
-        Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-        Some(_) if node.membership.join.had_slot_rules || slots::peer_has_rules(other.capabilities) => {
-            let why = "this node or the cluster has ONESLOT buckets or has moved keys between slots, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
-            Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
-        }
-        // If the member is unreachable at its advertised address, this node would join and then hear nothing.
-        _ => match other.peer_address.filter(|advertised| *advertised != address) {
-            Some(advertised) => probe_error(advertised)
-                .await
-                .map_or(Ok(()), |why| Err(Error::OutOfReach { dialled: address, place: advertised, why })),
-            None => Ok(()),
-        },
-    }
 }
 
 /// While any member is silent, dials the seeds and the names of the silent members, as they resolve now.

@@ -34,6 +34,7 @@ use crate::peer::{
     CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
 };
 use crate::runtime::dial::is_former_member;
+use crate::runtime::seeds;
 
 /// The minimum interval, in milliseconds, between liveness updates for a peer.
 const NOTE_ALIVE_MS: u64 = 100;
@@ -123,6 +124,9 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
         .or_else(|| incompatibility(hello.versions, hello.cluster, cluster))
         .or_else(|| node.refusal_of_peer(hello.capabilities))
         .or_else(|| wildcard_refusal(node.peer_address(), hello.peer_address));
+    if refused.is_none() && cluster.0.is_none() {
+        seeds::note_caller(node, &hello);
+    }
     let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
     if is_itself && node.peer_address() == hello.peer_address {
         node.peers.has_dialled_itself.store(true, Ordering::Relaxed);

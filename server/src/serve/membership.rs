@@ -1,6 +1,7 @@
 //! Restores a node's membership at its start, from its flags and from what it has stored.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
 
 use replica::{Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, PartitionSet};
 use uuid::Uuid;
@@ -11,7 +12,7 @@ use crate::keyspace::slots::legacy::{self, BucketSlot};
 use crate::keyspace::slots::protocol;
 use crate::keyspace::token;
 use crate::node::membership::{Join, REDIS_SKETCHES};
-use crate::node::notify;
+use crate::node::{Node, notify};
 use crate::runtime::discover;
 use crate::serve::recovery::Opened;
 use crate::serve::sockets::Addresses;
@@ -43,10 +44,20 @@ fn kept_slot_rules(opened: &Opened) -> Option<Vec<u8>> {
     opened.node_file.as_ref().and_then(NodeFile::slot_rules)
 }
 
+fn is_one_of_several_seeds(options: &ServeOptions, peer_address: SocketAddr) -> bool {
+    let resolved = options.seeds().filter_map(|seed| (seed.host(), seed.port().unwrap_or(0)).to_socket_addrs().ok());
+    let addresses: Vec<SocketAddr> = resolved.flatten().collect();
+    addresses.contains(&peer_address) && addresses.len().max(options.seeds().count()) > 1
+}
+
 /// Returns whether the node joins a cluster for the first time, and with what.
-pub(super) fn join_of(options: &ServeOptions, opened: &Opened) -> Result<Join, Error> {
+pub(super) fn join_of(options: &ServeOptions, opened: &Opened, peer_address: SocketAddr) -> Result<Join, Error> {
     let brings_keys = options.join.is_some() && has_keys(options, opened)?;
-    let is_first = options.join.is_some() && knows_no_peer(opened.members.as_ref());
+    let mut is_first = options.join.is_some() && knows_no_peer(opened.members.as_ref());
+    // A single node with keys that gets the common command line keeps its cluster, and the other seeds join that.
+    if is_first && brings_keys && opened.members.is_some() && !options.bring_keys {
+        is_first = !is_one_of_several_seeds(options, peer_address);
+    }
     Ok(Join {
         is_first,
         brought_keys_in_one_slot: (is_first && brings_keys).then_some(had_one_slot(opened)),
@@ -88,24 +99,60 @@ pub(super) fn restore(
     let is_founder = options.join.is_none() && knows_no_peer(members.as_ref());
     if is_founder {
         // Only at the first start: the flag moves no keys.
-        if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
-            legacy::enable_one_slot(&mut decisions, Actor { node, incarnation });
-        }
-        if members.is_none() && decisions.of(REDIS_SKETCHES).next().is_none() && !has_keys(options, opened)? {
-            // The metadata is still too small to overflow.
-            let _ = decisions.decide(Actor { node, incarnation }, REDIS_SKETCHES, Some(b"1"));
-        }
-        token::ensure_secret(&mut decisions, Actor { node, incarnation });
+        let is_one_slot = has_one_slot || options.one_slot && members.is_none() && decisions.is_empty();
+        let is_empty = members.is_none() && !has_keys(options, opened)?;
+        decide_as_founder(&mut decisions, Actor { node, incarnation }, is_one_slot, is_empty);
     }
 
-    let cluster = Cluster::new(node, member, members, options.replicas);
-    let mut cluster = cluster.with_decisions(decisions).with_automatic_layouts();
-    discover::declare_node(&mut cluster, options, addresses.advertised_peer, is_founder)?;
-    notify::declare_flags(&mut cluster, options.notify_keyspace_events);
+    let cluster = Cluster::new(node, member, members, options.replicas).with_decisions(decisions);
+    let cluster = configured(cluster, options, addresses.advertised_peer, is_founder)?;
     let joined_in = opened.node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
     let cluster = cluster.joined_in(joined_in.transpose().map_err(in_directory)?.unwrap_or(Incarnation(0)));
-    let cluster = if options.placement == Placement::Planned { cluster.with_planned_placement() } else { cluster };
     Ok(Restored { cluster, has_one_slot, moved_from })
+}
+
+fn decide_as_founder(decisions: &mut Decisions, founder: Actor, is_one_slot: bool, is_empty: bool) {
+    if is_one_slot {
+        legacy::enable_one_slot(decisions, founder);
+    }
+    if is_empty && decisions.of(REDIS_SKETCHES).next().is_none() {
+        // The metadata is still too small to overflow.
+        let _ = decisions.decide(founder, REDIS_SKETCHES, Some(b"1"));
+    }
+    token::ensure_secret(decisions, founder);
+}
+
+/// Applies the node's flags to its membership state machine.
+fn configured(
+    cluster: Cluster,
+    options: &ServeOptions,
+    peer_address: SocketAddr,
+    is_founder: bool,
+) -> Result<Cluster, Error> {
+    let mut cluster = cluster.with_automatic_layouts();
+    discover::declare_node(&mut cluster, options, peer_address, is_founder)?;
+    notify::declare_flags(&mut cluster, options.notify_keyspace_events);
+    Ok(if options.placement == Placement::Planned { cluster.with_planned_placement() } else { cluster })
+}
+
+/// Makes an empty node that has yet to join the first member of a new cluster, as if it had started without seeds.
+pub(super) fn found_cluster(node: &Arc<Node>) -> Result<(), Error> {
+    assert!(node.is_yet_to_join(), "a member founds no cluster");
+    let options = &node.options;
+    let own = node.view().members.nodes[&node.id].clone();
+    let own = Member { filled: PartitionSet::all(), version: own.version + 1, ..own };
+    let mut decisions = node.cluster(|cluster| cluster.decisions().clone());
+    decide_as_founder(&mut decisions, Actor { node: node.id, incarnation: node.incarnation() }, options.one_slot, true);
+    let founded = Cluster::new(node.id, own, None, options.replicas).with_decisions(decisions);
+    let founded = configured(founded, options, node.peer_address(), true)?;
+    node.with_cluster(|cluster, _, out| {
+        *cluster = founded;
+        cluster.start(out);
+    });
+    node.save_decisions();
+    node.save_members();
+    tracing::info!("none of the seeds has a cluster: founded one");
+    Ok(())
 }
 
 /// Returns this incarnation's entry in the member list, given the previous one.

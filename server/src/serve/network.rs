@@ -22,8 +22,9 @@ use crate::node::drain::{Drain, Stage};
 use crate::node::mailbox::ToWorker;
 use crate::node::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
+use crate::runtime::seeds::{self, Found};
 use crate::runtime::{dial, discover, listen};
-use crate::serve::tasks;
+use crate::serve::{membership, tasks};
 
 /// The error for a remote client when no password is set.
 const DENIED: &[u8] = b"-DENIED this node has no password, so it accepts local connections only: \
@@ -90,22 +91,25 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
 
 /// Finds a node at one of the `--join` addresses. An existing member does not need it: other members may return first, or the
 /// address may now be its own.
-async fn join(node: &Node) -> Result<(), Error> {
+async fn join(node: &Arc<Node>) -> Result<(), Error> {
     let peers_alive = async {
         while node.is_yet_to_join() || node.view().alive.len() < 2 {
             tokio::time::sleep(CONTACT_POLL_TIME).await;
         }
     };
     tokio::select! {
-        found = discover::find_seed(node) => match found {
-            Ok((other, address)) => {
+        found = seeds::find(node) => match found {
+            Ok(found) => {
                 if let Some(node_file) = node.storage.node_file.as_ref().filter(|_| node.membership.join.is_first) {
                     let forgotten = node_file.forget_one_slot();
                     forgotten.map_err(|why| Error::Directory(node.options.data.clone(), why))?;
                 }
-                node.peers.connect(other, address, node.now_ms());
+                match found {
+                    Found::Member(other, address) => node.peers.connect(other, address, node.now_ms()),
+                    Found::NoCluster => membership::found_cluster(node)?,
+                }
             }
-            Err(why) if !matches!(why, Error::IdInUse(..)) && node.view().members.nodes.len() > 1 => {
+            Err(why) if may_start_without_seeds(node, &why) => {
                 tracing::warn!("{why}: starting with the members that this node already knows");
             }
             Err(why) => return Err(why),
@@ -113,6 +117,15 @@ async fn join(node: &Node) -> Result<(), Error> {
         () = peers_alive => {}
     }
     Ok(())
+}
+
+fn may_start_without_seeds(node: &Node, why: &Error) -> bool {
+    match why {
+        Error::IdInUse(..) => false,
+        // A single node would be a second cluster beside that of its seeds.
+        Error::Refused(..) => node.view().members.nodes.len() > 1,
+        _ => !node.is_yet_to_join(),
+    }
 }
 
 /// Accepts clients until shutdown, then closes the port.

@@ -340,17 +340,15 @@ fn rebuild_actor_table(
     Ok(!names.is_empty())
 }
 
-/// Logs how far the bootstrap after a recovery is, and returns whether it still goes on.
-pub(super) fn log_progress(node: &Node) -> bool {
+/// Ends a recovery once all partitions are bootstrapped. Returns whether it goes on.
+pub(super) fn check_progress(node: &Node) -> bool {
     let view = node.view();
     let mine = PartitionId::all().map(|partition| view.replicas(partition));
     let (filling, serving) = mine.fold((0, 0), |(filling, serving), replicas| {
         let is_filling = replicas.filling.contains(&node.id);
         (filling + usize::from(is_filling), serving + usize::from(!is_filling && replicas.serving.contains(&node.id)))
     });
-    if filling > 0 {
-        tracing::info!("bootstrapped {serving} of {} partitions", serving + filling);
-    } else {
+    if filling == 0 {
         tracing::info!("recovery is complete: all {serving} partitions are bootstrapped");
         if let Err(why) = engine::finish_bootstrap(node.options.engine(), &node.options.data) {
             tracing::warn!("{why}");

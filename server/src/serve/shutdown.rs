@@ -36,6 +36,7 @@ impl Node {
 
     /// Waits until the workers have stopped writing, and all that they have written is on disk.
     async fn store_all(self: &Arc<Self>) {
+        self.disk.space.may_wait.store(false, Ordering::Relaxed);
         let hand_over = |worker| {
             let (done, handed_over) = oneshot::channel();
             self.send_to_worker(worker, ToWorker::HandOver(done));

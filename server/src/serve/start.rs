@@ -39,10 +39,9 @@ use crate::storage::disk::{Disk, Durability};
 use crate::storage::identity::{self, Identity};
 use crate::storage::losses::Losses;
 use crate::storage::scrub::Scrubs;
+use crate::storage::space::Space;
 use crate::storage::uploads::Uploads;
 
-/// A node warns at start-up if its disk has less free space.
-const LOW_DISK_BYTES: u64 = 512 * 1024 * 1024;
 /// The stack of each thread that executes commands. In a build without optimization, the most deeply nested JSON of a script
 /// overflows the default.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
@@ -87,13 +86,13 @@ impl Node {
         let (mut sockets, certificates) = Sockets::bind(&options)?;
         let workers = usize::from(options.workers.unwrap_or_else(default_workers));
         let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
+        let space = if options.is_in_memory() { Space::unlimited() } else { Space::open(&options.data) };
         let losses = Losses::open((!options.is_in_memory()).then_some(&options.data), workers);
         let opened = recovery::open(&options, &losses)?;
-        let join = membership::join_of(&options, &opened)?;
+        let join = membership::join_of(&options, &opened, sockets.addresses.advertised_peer)?;
         let load = redis_data::plan(&options, opened.members.is_none() && !membership::has_keys(&options, &opened)?)?;
-        let disk = start_disk(&options, &opened, inboxes.clone())?;
+        let disk = start_disk(&options, &opened, space, inboxes.clone())?;
         sockets.listen(&options)?;
-        warn_of_little_room(&options);
         let Restored { cluster, has_one_slot, moved_from } =
             membership::restore(&options, &opened, &join, name, sockets.addresses)?;
 
@@ -110,6 +109,7 @@ impl Node {
                 losses,
                 scrubs: Scrubs::new(workers),
                 live_bytes: LiveBytes::new(workers),
+                table_bytes: AtomicU64::new(0),
                 _lock: lock,
             },
             slots: Slots::new(has_one_slot),
@@ -247,20 +247,18 @@ struct Parts {
     inboxes: Vec<UnboundedSender<ToWorker>>,
 }
 
-fn warn_of_little_room(options: &ServeOptions) {
-    if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LOW_DISK_BYTES) {
-        let data = options.data.display();
-        tracing::warn!(free_bytes, "{data} is nearly full: the node exits if a write does not fit; free some space");
-    }
-}
-
 fn default_workers() -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     u16::try_from(cores / 2).unwrap_or(1).max(1)
 }
 
 /// Starts the disk thread, which tells each worker of the progress of its batches.
-fn start_disk(options: &ServeOptions, opened: &Opened, inboxes: Vec<UnboundedSender<ToWorker>>) -> Result<Disk, Error> {
+fn start_disk(
+    options: &ServeOptions,
+    opened: &Opened,
+    space: Arc<Space>,
+    inboxes: Vec<UnboundedSender<ToWorker>>,
+) -> Result<Disk, Error> {
     let on_progress = Box::new(move |worker: usize, progress| {
         if let Some(inbox) = inboxes.get(worker) {
             let _ = inbox.send(ToWorker::Disk(progress));
@@ -268,7 +266,12 @@ fn start_disk(options: &ServeOptions, opened: &Opened, inboxes: Vec<UnboundedSen
     });
     // An in-memory node has no disk to wait for.
     let durability = if options.is_in_memory() { Durability::None } else { options.durability };
-    Disk::start_with(Arc::clone(&opened.records), opened.log.clone(), durability, on_progress)
+    if let Some(log) = &opened.log {
+        let level = space.measure(log.log_bytes(), false);
+        space.refuses_data.store(level.is_full, Ordering::Relaxed);
+        space.may_wait.store(true, Ordering::Relaxed);
+    }
+    Disk::start_with(Arc::clone(&opened.records), opened.log.clone(), space, durability, on_progress)
 }
 
 fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {

@@ -9,6 +9,7 @@ mod quotas;
 mod renames;
 mod slots;
 mod snapshots;
+mod space;
 mod storage;
 
 use std::sync::Arc;
@@ -83,6 +84,8 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
 pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(), Error> {
     if !node.options.is_in_memory() {
         storage::save_member_list(node);
+        Task::new("disk-space", node).spawn_thread(space::watch)?;
+        Task::new("reclaim", node).spawn_thread(space::reclaim)?;
         Task::new("snapshots", node).spawn_thread(snapshots::run)?;
         Task::new("node-file", node).spawn_thread(move |task| storage::save_node_file(task, needs_bootstrap))?;
     }

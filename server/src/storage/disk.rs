@@ -27,6 +27,7 @@ use crate::storage::disk::writer::{Activity, Writer};
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
+use crate::storage::space::Space;
 use crate::telemetry::latency::Histogram;
 
 pub use appender::Piece;
@@ -102,6 +103,7 @@ pub struct Disk {
     /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
     activity: Arc<Activity>,
+    pub(crate) space: Arc<Space>,
 }
 
 /// Returns whether the records contain any user key.
@@ -120,26 +122,30 @@ impl Disk {
     /// # Errors
     /// [`Error::Thread`] if the thread cannot be started.
     pub fn start(records: Arc<dyn Engine>, durability: Durability, on_progress: OnProgress) -> Result<Self, Error> {
-        Self::start_with(records, None, durability, on_progress)
+        Self::start_with(records, None, Space::unlimited(), durability, on_progress)
     }
 
     /// As [`Disk::start`]. With `log`, which must be the same records, batches are only logged until a checkpoint.
     pub(crate) fn start_with(
         records: Arc<dyn Engine>,
         log: Option<Arc<Logged>>,
+        space: Arc<Space>,
         durability: Durability,
         on_progress: OnProgress,
     ) -> Result<Self, Error> {
         let (jobs, queue) = channel();
         let checkpoint_requests = log.is_some().then(Arc::<AtomicU64>::default);
-        let checkpointer =
-            log.clone().zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
+        let checkpointer = log
+            .clone()
+            .zip(checkpoint_requests.clone())
+            .map(|(log, it)| Checkpointer::start(log, it, Arc::clone(&space)))
+            .transpose();
         let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
         let syncs = Arc::clone(&writer.syncs);
         let activity = Arc::clone(&writer.activity);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
         let thread = Arc::new(Mutex::new(Some(spawned.map_err(Error::Thread)?)));
-        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs, activity })
+        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs, activity, space })
     }
 
     /// Returns how long the current write or sync of the log has taken so far.
@@ -204,12 +210,12 @@ impl Disk {
         self.log.as_ref().map(|log| log.stats()).unwrap_or_default()
     }
 
-    /// Has the workers checkpoint all that they have logged so far, and waits for that.
+    /// Has the workers checkpoint all that they have logged so far, and waits for that unless the disk has no room for it.
     pub(crate) async fn checkpoint_workers(&self) {
         let (Some(log), Some(requests)) = (&self.log, &self.checkpoint_requests) else { return };
-        let last = log.last_logged();
+        let last = log.stats().last_batch;
         requests.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        while log.is_pinned(last) {
+        while log.is_checkpoint_pending(last) && !self.space.has_waiting_write() {
             tokio::time::sleep(std::time::Duration::from_millis(replica::TICK_MS)).await;
         }
     }

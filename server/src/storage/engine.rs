@@ -235,6 +235,22 @@ pub trait Engine: Send + std::marker::Sync {
         Ok(())
     }
 
+    /// Gives the space of removed and replaced records back on a disk that has no room for [`Engine::compact`]. Reads may wait
+    /// meanwhile. Returns false if an open snapshot or `may_continue` has cut it short.
+    ///
+    /// # Errors
+    /// As [`Engine::compact`].
+    #[doc(hidden)]
+    fn reclaim(&self, _may_continue: &dyn Fn() -> bool) -> Result<bool, EngineError> {
+        Ok(true)
+    }
+
+    /// Returns whether the engine should get no more data until there is room for its own upkeep. It never waits.
+    #[doc(hidden)]
+    fn needs_room(&self) -> bool {
+        false
+    }
+
     /// Checkpoints the batches that were written, so that the next open need not replay them.
     ///
     /// # Errors

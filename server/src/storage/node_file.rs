@@ -14,9 +14,10 @@ use replica::{Incarnation, Members};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::os::files::replace_durably;
+use crate::os::files;
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, Identity};
+use crate::storage::space::retry_while_full;
 
 /// The file that says that all keys are in one slot.
 const ONE_SLOT: &str = "one-slot";
@@ -36,6 +37,11 @@ pub struct NodeMetadata {
 pub struct NodeFile {
     directory: PathBuf,
     metadata: Mutex<NodeMetadata>,
+}
+
+/// Each attempt writes a new file, so a failed one can be repeated.
+fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    retry_while_full(path, || files::replace_durably(path, bytes))
 }
 
 impl NodeFile {

@@ -126,7 +126,10 @@ impl Report<'_> {
         }
         let bootstrapping = total(self.layout, "filling");
         if bootstrapping > 0 {
-            faults.push(format!("{bootstrapping} partition replicas are bootstrapping"));
+            let fault = format!("{bootstrapping} partition replicas are bootstrapping");
+            // Earlier releases report no progress.
+            let progress = self.info("bootstrap_progress");
+            faults.push(if progress.is_empty() { fault } else { format!("{fault} ({progress})") });
         }
         let mut behind = BTreeSet::<String>::new();
         for node in nodes(self.layout) {

@@ -147,7 +147,7 @@ for line in ("mount -t tmpfs none /run", "ip link add bridge up type bridge", "i
 for node in reversed(nodes):
     node.start()
     time.sleep(1)
-count("first start, the founder last")
+count("first start")
 
 for node in reversed(nodes):
     node.stop()
@@ -171,9 +171,13 @@ if KIND == "compose":
     time.sleep(3)
     nodes[0].listed = nodes[0].address
     count("a node's own name had its previous address when it started")
-else:
-    nodes[0].stop()
-    shutil.rmtree(SCRATCH / nodes[0].name)
-    nodes[0].start()
-    until(nodes[0].check, "the first pod lost its volume")
-    assert nodes[0].call("GET", "n") == str(len(counted)), "the first pod founded a second cluster"
+
+for node in nodes:
+    node.stop()
+for node in nodes[:2]:
+    shutil.rmtree(SCRATCH / node.name)
+    node.start()
+time.sleep(3)
+nodes[2].start()
+until(nodes[0].check, "two nodes lost their volumes while the third was down")
+until(lambda: nodes[0].call("GET", "n") == str(len(counted)), "they joined the third, and founded no second cluster")

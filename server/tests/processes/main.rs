@@ -38,6 +38,7 @@ mod entry_points;
 mod eviction;
 mod expiry;
 mod feed_limits;
+mod founding;
 mod full_disk;
 mod generated_docs;
 mod how_to;

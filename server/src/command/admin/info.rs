@@ -226,6 +226,7 @@ fn dotted(node: &Node) -> Lines {
         ("split_transaction_keys", node.split_transaction_keys()),
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),
+        ("bootstrap_progress", node.membership.bootstrap.describe().unwrap_or_default()),
         ("disk_problems", disk_problems(&view).unwrap_or_default()),
         ("partitions", PARTITIONS.to_string()),
         ("partitions_serving", serving.to_string()),

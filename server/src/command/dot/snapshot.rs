@@ -5,6 +5,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use replica::{Answer, ByteString, Capabilities, Namespace, Operation, PartitionId, Read, Request};
@@ -17,6 +18,7 @@ use crate::command::snapshot_calls::Scanned;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
+use crate::node::frozen::NO_SPACE;
 use crate::request::arguments::Arguments;
 use crate::request::call::CrossSlot;
 use crate::request::error::refusal;
@@ -43,6 +45,10 @@ const PARTITIONS_AT_ONCE: usize = 128;
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let step = match (arguments.keyword(1).as_str(), arguments.len()) {
         ("OPEN", 2) => open(session, node),
+        // A save fills this disk even if other nodes hold its snapshot.
+        ("SCAN" | "EXPORT", _) if session.is_for_rdb_file && node.disk.space.ends_save.load(Ordering::Relaxed) => {
+            Err(Reply::error(NO_SPACE))
+        }
         ("SCAN", 3) => scan(arguments.get(2), None, session),
         ("SCAN", 5) if arguments.is(3, "MATCH") => scan(arguments.get(2), Some(arguments.get(4)), session),
         ("EXPORT", 5) => export(arguments, session),

@@ -89,6 +89,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
         ("filling", Reply::count(own.bootstrapping)),
         ("giving-away", Reply::count(own.handing_off)),
         ("without-majority", Reply::count(own.without_majority)),
+        ("progress", node.membership.bootstrap.describe().map_or(Reply::Null, text)),
     ]);
     named([
         ("node", text(view.name(node.id))),
@@ -128,6 +129,10 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
         }
         () if node.disk.has_met_damage() => {
             "bad: this node has damaged records: it repairs them at its next start".to_owned()
+        }
+        () if node.disk.space.refuses_data.load(Ordering::Relaxed) => {
+            let problems = disk_problems(&node.view()).unwrap_or_else(|| "the disk is full".to_owned());
+            format!("bad: {problems}, and writes that add data are refused")
         }
         () if node.is_busy() => {
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
@@ -226,7 +231,7 @@ fn disk(node: &Node) -> Reply {
         ("engine", text(options.engine().name())),
         ("durability", text(crate::command::admin::settings::durability(node))),
         ("directory", text(crate::command::admin::settings::directory(node))),
-        ("free-bytes", options.free_bytes().map_or(Reply::Null, number)),
+        ("free-bytes", node.free_disk_bytes().map_or(Reply::Null, number)),
         ("syncs", number(node.disk.syncs.count())),
         ("is-behind", Reply::Integer(node.is_busy().into())),
         ("has-met-damage", Reply::Integer(node.disk.has_met_damage().into())),

@@ -37,6 +37,7 @@ pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<No
             session.user = User::internal();
             session.is_authenticated = true;
             session.touches_keys = false;
+            session.is_for_rdb_file = true;
             session.client.spare(true);
             serve_session(stream, session, messages, worker, node).await;
         }

@@ -12,7 +12,7 @@ const JOB_RECORDS: u64 = 16_384;
 /// With less, a worker would spend its time on checkpoints.
 const MIN_CACHE_BYTES: usize = 1024 * 1024;
 
-/// The pace of the first scrub if the keys have a limit: until it ends, their size is not known.
+/// The pace of the first scrub if the keys have a limit, or the disk is nearly full: until it ends, their size is not known.
 const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 
 /// Returns the limit of one worker's table. The default is a quarter of the machine's memory, and at most a part of
@@ -49,6 +49,7 @@ pub(super) fn settings(node: &Node) -> Settings {
         Durability::Always => replica::Durability::Flushed,
         Durability::Interval | Durability::None => replica::Durability::Applied,
     };
+    let needs_size = node.has_data_limit() || node.disk.space.level().is_low();
     Settings {
         durability,
         timeout_ms: node.config.timeout_ms.get(),
@@ -59,7 +60,7 @@ pub(super) fn settings(node: &Node) -> Settings {
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         job_records: Some(JOB_RECORDS),
-        scrub_bytes_per_s: match node.has_data_limit() && node.storage.live_bytes.total().is_none() {
+        scrub_bytes_per_s: match needs_size && node.storage.live_bytes.total().is_none() {
             true => FIRST_SCRUB_BYTES_PER_S,
             false => Settings::default().scrub_bytes_per_s,
         },

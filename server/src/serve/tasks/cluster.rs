@@ -37,7 +37,7 @@ pub(super) async fn renew_rooms(task: Task) {
         task.start_round();
         task.node.renew_rooms();
         task.node.renew_feed_watches();
-        task.node.frozen.release_unused();
+        task.node.frozen.expire(std::time::Instant::now());
         task.finish_round(None);
     }
 }

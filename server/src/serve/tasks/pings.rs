@@ -39,7 +39,10 @@ pub(super) async fn run(task: Task) {
     loop {
         ticks.tick().await;
         task.start_round();
-        let condition = disk.is_slow(node).then_some(Condition::SlowDisk);
+        let mut condition = disk.is_slow(node).then_some(Condition::SlowDisk);
+        if node.disk.space.level().is_full {
+            condition = Some(Condition::FullDisk);
+        }
         node.with_cluster(|cluster, now, out| {
             if cluster.view().condition(node.id) != Some(Condition::Leaving) {
                 cluster.set_condition(condition, now, out);

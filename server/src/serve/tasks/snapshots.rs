@@ -1,5 +1,6 @@
 //! The task that writes the RDB file, on request and by the `save` schedule.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -33,6 +34,7 @@ pub(super) async fn run(task: Task) {
         }
         node.snapshots.send_modify(|state| state.is_running = true);
         task.start_round();
+        node.disk.space.ends_save.store(false, Ordering::Relaxed);
         let path = node.options.data.join(&state.file_name);
         let saved = own::save(node, &path).map_err(|why| why.with_causes());
         match &saved {

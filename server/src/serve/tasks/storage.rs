@@ -17,7 +17,7 @@ const EVICTION_RETRY_TIME: Duration = Duration::from_millis(250);
 const COMPACTION_CHECK_TIME: Duration = Duration::from_secs(10);
 /// How stale the node file may be. A recovery reads from it which partitions other nodes hold.
 const SAVE_TIME: Duration = Duration::from_millis(100);
-const PROGRESS_LOG_TIME: Duration = Duration::from_secs(2);
+const RECOVERY_CHECK_TIME: Duration = Duration::from_secs(2);
 
 /// Evicts keys while the node is over `maxmemory` or `maxdisk`.
 pub(super) async fn evict(task: Task) {
@@ -69,11 +69,9 @@ pub(super) async fn scrub_files(task: Task) {
 }
 
 fn disk_usage(node: &Node) -> Option<Usage> {
-    Some(Usage {
-        tables: node.disk.table_bytes()?,
-        live: node.storage.live_bytes.total()?,
-        free: node.options.free_bytes()?,
-    })
+    let tables = node.disk.table_bytes()?;
+    node.storage.table_bytes.store(tables, Ordering::Relaxed);
+    Some(Usage { tables, live: node.storage.live_bytes.total()?, free: node.disk.space.level().spare() })
 }
 
 /// Gives the space of removed records back to the file system.
@@ -114,17 +112,17 @@ pub(super) fn save_member_list(node: &Node) {
     }
 }
 
-/// Keeps the member list in the node file current, and logs the progress of a bootstrap after a recovery.
+/// Keeps the member list in the node file current, and notices the end of a recovery.
 pub(super) async fn save_node_file(task: Task, needs_bootstrap: bool) {
     let node = &task.node;
-    // When progress was last logged, while there is any to log.
-    let mut logged_at = needs_bootstrap.then(Instant::now);
+    // When the recovery was last checked, while it goes on.
+    let mut checked_at = needs_bootstrap.then(Instant::now);
     loop {
         sleep(SAVE_TIME).await;
         task.start_round();
         save_member_list(node);
-        if logged_at.is_some_and(|at| at.elapsed() >= PROGRESS_LOG_TIME) {
-            logged_at = recovery::log_progress(node).then(Instant::now);
+        if checked_at.is_some_and(|at| at.elapsed() >= RECOVERY_CHECK_TIME) {
+            checked_at = recovery::check_progress(node).then(Instant::now);
         }
         task.finish_round(node.storage.losses.save_sole_writes().err().map(|why| why.to_string()));
     }

@@ -16,6 +16,7 @@ use crate::storage::engine::log::Pin;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{Logged, MAX_LOG_BYTES};
 use crate::storage::engine::{Edits, EngineError, Sync};
+use crate::storage::space::Space;
 
 /// A log of this size is checkpointed once nothing was written for `IDLE_TIME`, which shortens the next start.
 const IDLE_LOG_BYTES: u64 = 4 * 1024 * 1024;
@@ -27,6 +28,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// The disk thread's handle to the log and the checkpoint thread.
 pub(super) struct Checkpointer {
     records: Arc<Logged>,
+    space: Arc<Space>,
     /// The first batch of each worker that no checkpoint covers.
     pins: BTreeMap<usize, Pin>,
     /// The first batch that the checkpoint which a worker is collecting covers.
@@ -59,7 +61,7 @@ impl Drop for Checkpointer {
 
 impl Checkpointer {
     /// Starts the thread. Workers begin checkpoints whenever `requests` changes.
-    pub(super) fn start(records: Arc<Logged>, requests: Arc<AtomicU64>) -> std::io::Result<Self> {
+    pub(super) fn start(records: Arc<Logged>, requests: Arc<AtomicU64>, space: Arc<Space>) -> std::io::Result<Self> {
         let (queue, checkpoints) = channel();
         let queued = Arc::<AtomicUsize>::default();
         let thread = {
@@ -71,6 +73,7 @@ impl Checkpointer {
         let now = Instant::now();
         let mut this = Self {
             records,
+            space,
             pins: BTreeMap::new(),
             covered_pins: BTreeMap::new(),
             queue,
@@ -80,8 +83,9 @@ impl Checkpointer {
             written_at: now,
             thread: Some(thread),
         };
-        if this.records.log_bytes() > IDLE_LOG_BYTES {
-            // The replayed changes are in memory until then.
+        // The replayed changes are in memory until then, and a full disk needs their deletions in the engine.
+        let limit = if this.space.level().is_low() { 0 } else { IDLE_LOG_BYTES };
+        if this.records.log_bytes() > limit {
             this.request();
         }
         Ok(this)
@@ -95,6 +99,7 @@ impl Checkpointer {
         node_edits: &mut Edits<'_>,
         sync: Sync,
     ) -> Result<(), EngineError> {
+        self.space.admit_batch(frames.iter().map(|frame| frame.bytes() as u64).sum());
         // The pins come before the batch, or a checkpoint in between would cover it.
         for worker in workers {
             self.pins.entry(worker).or_insert_with(|| self.records.pin());
@@ -127,6 +132,7 @@ impl Checkpointer {
     /// Asks for checkpoints if the log is long, and none is under way.
     pub(super) fn limit_log_size(&mut self) {
         let limit = if self.written_at.elapsed() > IDLE_TIME { IDLE_LOG_BYTES } else { MAX_LOG_BYTES };
+        let limit = limit.min(self.space.level().max_log_bytes());
         let is_under_way = self.queued.load(Ordering::Relaxed) > 0 || !self.covered_pins.is_empty();
         if !is_under_way && self.requested_at.elapsed() > REQUEST_INTERVAL && self.records.log_bytes() > limit {
             self.request();

@@ -168,6 +168,14 @@ impl Engine for Checked {
         self.raw.compact().map_err(|error| self.flag_damage(self.classify_error(error)))
     }
 
+    fn reclaim(&self, may_continue: &dyn Fn() -> bool) -> Result<bool, EngineError> {
+        self.raw.reclaim(may_continue).map_err(|error| self.flag_damage(error))
+    }
+
+    fn needs_room(&self) -> bool {
+        self.raw.needs_room()
+    }
+
     fn has_met_damage(&self) -> bool {
         self.ledger.is_suspect()
     }

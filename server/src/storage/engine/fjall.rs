@@ -6,39 +6,37 @@
 
 pub(super) mod legacy;
 mod manifest;
+mod merge;
+mod prune;
 pub(super) mod rescue;
+mod tree;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::sync::{MutexGuard, Weak};
-use std::time::Duration;
 
-use fjall::Readable as _;
-use fjall::compaction::Leveled;
-use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{AbstractTree as _, Keyspace, Readable as _};
+use rustix::io::Errno;
 
 use crate::cold;
-use crate::os::file_limit::{self, retry_while_exhausted};
+use crate::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::Direction;
 use crate::storage::engine::fjall::manifest::Manifest;
+use crate::storage::engine::fjall::merge::Merger;
+use crate::storage::engine::fjall::tree::SharedTree;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::{
     Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
 };
+use crate::storage::generation::Edit;
+use crate::storage::space::{Volume, retry_while_full};
 
-/// A compaction begins with this many uncompacted writes. A large checkpoint takes several.
-const L0_TABLES: u8 = 8;
-/// With this many uncompacted writes, the next waits for a compaction. A lookup may have to try each of them.
-const MAX_L0_RUNS: usize = 16;
 /// The size of the tables that a full compaction writes.
 const TABLE_BYTES: u64 = 64_000_000;
-/// The number of tables whose files stay open: the least that fjall takes, and its default.
-const MIN_OPEN_TABLES: usize = 10;
-const MAX_OPEN_TABLES: usize = 900;
+/// A write leaves this much of the disk for the manifest and the log.
+const WRITE_MARGIN_BYTES: u64 = 1 << 20;
 
 /// The key prefix of the groups of a [`legacy`] store. Scans skip them.
 const GROUPS: &[u8] = b"G";
@@ -64,121 +62,34 @@ fn cache_bytes(has_large: bool, limit_bytes: u64) -> u64 {
 }
 
 pub(super) struct Fjall {
-    /// `None` if reopening failed.
-    tree: Arc<RwLock<Option<Tree>>>,
-    folder: PathBuf,
+    merger: Merger,
+    tree: Arc<SharedTree>,
     has_large: AtomicBool,
     cache_limit_bytes: AtomicU64,
-    /// Held during a full compaction. Reopening would wait for that, and all readers with it.
-    compacting: Mutex<()>,
-}
-
-struct Tree {
-    database: Database,
-    records: Keyspace,
-    cache_bytes: u64,
-    /// The oldest first.
-    snapshots: Mutex<Vec<Weak<fjall::Snapshot>>>,
-}
-
-impl Tree {
-    fn open(path: &Path, cache_bytes: u64) -> Result<Self, EngineError> {
-        // Without a journal, fjall would restart its sequence numbers, and new records would lose to old ones.
-        if path.join("version").exists() && journals_in(path)?.is_empty() {
-            File::create(path.join("0.jnl"))?;
-        }
-        let open_tables = file_limit::for_others(MAX_OPEN_TABLES).max(MIN_OPEN_TABLES);
-        let builder =
-            Database::builder(path).max_cached_files(Some(open_tables)).worker_threads(1).cache_size(cache_bytes);
-        let database = builder.open().map_err(open_error)?;
-        // Filters and indexes that are not pinned in memory are split, so that each part fits a shard of the cache.
-        let options = || {
-            KeyspaceCreateOptions::default()
-                .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(L0_TABLES)))
-                .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
-                .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
-        };
-        let records = database.keyspace("records", options).map_err(open_error)?;
-        Ok(Self { database, records, cache_bytes, snapshots: Mutex::default() })
-    }
-
-    /// Writes sorted edits as a table, and returns whether they had a large value.
-    fn ingest(&self, edits: &mut Edits<'_>) -> fjall::Result<bool> {
-        while self.records.tree.l0_run_count() >= MAX_L0_RUNS {
-            // It does nothing while fjall's own thread compacts the same tables.
-            self.records.tree.compact(Arc::new(Leveled::default()), self.oldest_read())?;
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        let mut table = self.records.start_ingestion()?;
-        let mut has_large = false;
-        for (key, edit) in edits {
-            has_large |= edit.is_some_and(|value| value.len() > LARGE_BYTES);
-            match edit {
-                Some(value) => table.write(key, value)?,
-                None => table.write_tombstone(key)?,
-            }
-        }
-        table.finish()?;
-        self.delete_replaced_tables().map(|()| has_large)
-    }
-
-    fn open_snapshots(&self) -> MutexGuard<'_, Vec<Weak<fjall::Snapshot>>> {
-        let mut all = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|snapshot| snapshot.strong_count() > 0);
-        all
-    }
-
-    /// Returns the least sequence number at which a present or later snapshot reads.
-    fn oldest_read(&self) -> u64 {
-        self.open_snapshots()
-            .iter()
-            .find_map(Weak::upgrade)
-            .map_or_else(|| self.database.snapshot().seqno(), |oldest| oldest.seqno())
-    }
-
-    /// Deletes those that no snapshot needs, which fjall would keep for longer. A running scan keeps its own tables.
-    fn delete_replaced_tables(&self) -> fjall::Result<()> {
-        let oldest_read = self.oldest_read();
-        Ok(self.records.tree.get_version_history_lock().maintenance(self.records.path(), oldest_read)?)
-    }
 }
 
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
+        prune::remove_draft(path)?;
         let has_large = path.join(LARGE_MARKER).exists();
-        let tree = Arc::new(RwLock::new(Some(Tree::open(path, cache_bytes(has_large, u64::MAX))?)));
-        let has_large = AtomicBool::new(has_large);
-        Ok(Self {
-            tree,
-            folder: path.to_owned(),
-            has_large,
-            cache_limit_bytes: u64::MAX.into(),
-            compacting: Mutex::new(()),
-        })
+        let tree = Arc::new(SharedTree::open(path, cache_bytes(has_large, u64::MAX))?);
+        let merger = Merger::start(Arc::clone(&tree))?;
+        Ok(Self { merger, tree, has_large: has_large.into(), cache_limit_bytes: u64::MAX.into() })
     }
 
-    fn on_tree<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
-        match &*self.tree.read().unwrap_or_else(PoisonError::into_inner) {
-            Some(tree) => work(tree),
-            None => Err(EngineError::Failed("the records could not be opened again".to_owned())),
+    /// Writes sorted edits as a table, if that fits. Returns whether they had a large value.
+    fn ingest(&self, edits: &[Edit<'_>]) -> Result<bool, EngineError> {
+        let bytes: usize = edits.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
+        // A table that is cut short would take the last space from the log.
+        if !merge::catch_up(&self.tree)? || Volume::of(&self.tree.folder).free < bytes as u64 + WRITE_MARGIN_BYTES {
+            return Err(std::io::Error::from(Errno::NOSPC).into());
         }
-    }
-
-    /// Opens the tree anew, with another size of its cache, unless it has a snapshot.
-    fn reopen(&self, cache_bytes: u64) -> Result<(), EngineError> {
-        let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
-        if tree.as_ref().is_some_and(|tree| !tree.open_snapshots().is_empty()) {
-            return Ok(());
-        }
-        // Close the old tree first.
-        drop(tree.take());
-        *tree = Some(retry_while_exhausted(|| Tree::open(&self.folder, cache_bytes))?);
-        Ok(())
+        self.tree.write(|tree| tree.ingest(&mut edits.iter().copied()).map_err(engine_error))
     }
 
     /// Returns whether all records have the sequence number 0. The manifest holds that of an ingested table.
     fn lacks_sequence_numbers(&self) -> bool {
-        self.on_tree(|tree| Ok(tree.records.tree.get_highest_persisted_seqno())) == Ok(Some(0))
+        self.tree.with(|tree| Ok(tree.records.tree.get_highest_persisted_seqno())) == Ok(Some(0))
     }
 }
 
@@ -255,14 +166,13 @@ fn visit_all(items: impl Iterator<Item = fjall::Guard>, visit: &mut VisitRecord<
 }
 
 struct Snapshot {
-    tree: Arc<RwLock<Option<Tree>>>,
+    tree: Arc<SharedTree>,
     instant: Arc<fjall::Snapshot>,
 }
 
 impl Snapshot {
     fn records(&self) -> Keyspace {
-        let tree = self.tree.read().unwrap_or_else(PoisonError::into_inner);
-        tree.as_ref().expect("a tree with a snapshot stays open").records.clone()
+        self.tree.with(|tree| Ok(tree.records.clone())).expect("a tree with a snapshot stays open")
     }
 }
 
@@ -278,7 +188,7 @@ impl Reads for Snapshot {
 
 impl Engine for Fjall {
     fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
-        self.on_tree(|tree| {
+        self.tree.with(|tree| {
             let mut open = tree.open_snapshots();
             let instant = Arc::new(tree.database.snapshot());
             open.push(Arc::downgrade(&instant));
@@ -287,34 +197,37 @@ impl Engine for Fjall {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let found = self.on_tree(|tree| tree.records.get(key).map_err(engine_error))?;
+        let found = self.tree.with(|tree| tree.records.get(key).map_err(engine_error))?;
         Ok(found.map(|value| value.to_vec()))
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.on_tree(|tree| visit_all(tree.records.range::<&[u8], _>(range), visit))
+        self.tree.with(|tree| visit_all(tree.records.range::<&[u8], _>(range), visit))
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.on_tree(|tree| visit_all(tree.records.range::<&[u8], _>(range).rev(), visit))
+        self.tree.with(|tree| visit_all(tree.records.range::<&[u8], _>(range).rev(), visit))
     }
 
     /// The edits must be in key order. They are always synced.
     fn write(&self, edits: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
         let edits: Vec<_> = edits.collect();
-        let ingest = |tree: &Tree| tree.ingest(&mut edits.iter().copied()).map_err(engine_error);
-        let has_large = retry_while_exhausted(|| self.on_tree(ingest))?;
+        let folder = &self.tree.folder;
+        let has_large = retry_while_full(folder, || retry_while_exhausted(|| self.ingest(&edits)))?;
         if has_large && !self.has_large.swap(true, Ordering::Relaxed) {
-            retry_while_exhausted(|| File::create(self.folder.join(LARGE_MARKER)))?;
+            retry_while_full(folder, || retry_while_exhausted(|| File::create(folder.join(LARGE_MARKER))))?;
         }
         let wanted =
             cache_bytes(self.has_large.load(Ordering::Relaxed), self.cache_limit_bytes.load(Ordering::Relaxed));
-        if self.on_tree(|tree| Ok(tree.cache_bytes != wanted))?
-            && let Ok(_no_compaction) = self.compacting.try_lock()
+        if self.tree.cache_bytes()? != wanted
+            && let Ok(no_compaction) = self.tree.compacting.try_lock()
         {
-            self.reopen(wanted)?;
+            self.tree.reopen(&no_compaction, wanted, &|| Ok(()))?;
         }
-        Ok(())
+        self.tree.with(|tree| {
+            self.merger.wake_if_due(tree);
+            Ok(())
+        })
     }
 
     fn sync(&self) -> Result<(), EngineError> {
@@ -330,21 +243,30 @@ impl Engine for Fjall {
     }
 
     fn table_bytes(&self) -> Option<u64> {
-        // Otherwise the last background compaction's input would stay until the next write.
-        self.on_tree(|tree| tree.delete_replaced_tables().map(|()| tree.records.disk_space()).map_err(engine_error))
+        // Otherwise the tables of an ended snapshot would stay until the next write.
+        self.tree
+            .with(|tree| tree.delete_replaced_tables().map(|()| tree.records.disk_space()).map_err(engine_error))
             .ok()
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        self.on_tree(|tree| {
+        let _compacting = self.tree.lock_compaction();
+        self.tree.write(|tree| {
             let compacted = tree.records.tree.major_compact(TABLE_BYTES, tree.oldest_read());
             compacted.map_err(Into::into).and_then(|()| tree.delete_replaced_tables()).map_err(engine_error)
         })
     }
 
+    fn reclaim(&self, may_continue: &dyn Fn() -> bool) -> Result<bool, EngineError> {
+        prune::prune_all(&self.tree, may_continue)
+    }
+
+    fn needs_room(&self) -> bool {
+        self.tree.needs_room.load(Ordering::Relaxed)
+    }
+
     fn next_place(&self) -> u64 {
-        self.on_tree(|tree| Ok(tree.database.seqno())).unwrap_or_default()
+        self.tree.with(|tree| Ok(tree.database.seqno())).unwrap_or_default()
     }
 }
 
@@ -375,7 +297,7 @@ mod tests {
     fn the_first_large_value_does_not_wait_for_a_compaction() {
         let folder = tempfile::tempdir().unwrap();
         let engine = Fjall::open(folder.path()).unwrap();
-        let compaction = engine.compacting.lock().unwrap();
+        let compaction = engine.tree.lock_compaction();
         assert_eq!(cache_bytes_after(&engine, &vec![0; LARGE_BYTES + 1]), CACHE_BYTES);
         drop(compaction);
         assert!(cache_bytes_after(&engine, b"small") > CACHE_BYTES);
@@ -383,7 +305,7 @@ mod tests {
 
     fn cache_bytes_after(engine: &Fjall, value: &[u8]) -> u64 {
         put(engine, b"K", value);
-        engine.on_tree(|tree| Ok(tree.cache_bytes)).unwrap()
+        engine.tree.cache_bytes().unwrap()
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
 use crate::storage::engine::unreadable::used_bytes;
 use crate::storage::engine::{EngineError, Sync};
+use crate::storage::space::retry_while_full;
 
 /// The size from which the next batch starts a new segment.
 const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
@@ -65,7 +66,7 @@ impl Segment {
     }
 
     fn create(&self, folder: &Path) -> io::Result<File> {
-        let file = retry_while_exhausted(|| File::create(self.path(folder)))?;
+        let file = retry_while_full(folder, || retry_while_exhausted(|| File::create(self.path(folder))))?;
         retry_while_exhausted(|| File::open(folder))?.sync_all().map(|()| file)
     }
 
@@ -192,7 +193,8 @@ impl Log {
         frames.push(last_frame);
         let end = self.active.bytes + frames.iter().map(|frame| frame.bytes() as u64).sum::<u64>();
         for mut frame in frames {
-            self.file.write_all_at(frame.seal(self.active.seed(), self.active.bytes), self.active.bytes)?;
+            let sealed = frame.seal(self.active.seed(), self.active.bytes);
+            retry_while_full(&self.folder, || self.file.write_all_at(sealed, self.active.bytes))?;
             self.active.bytes += frame.bytes() as u64;
             if sync == Sync::Disk && self.active.bytes == end && (frame.bytes() as u64) < PREALLOCATED_BYTES / 2 {
                 self.write_zeros_ahead();

@@ -35,6 +35,8 @@ pub(crate) const MAX_LOG_BYTES: u64 = 128 * 1024 * 1024;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogStats {
     pub(crate) bytes: u64,
+    /// The last batch since the start.
+    pub(crate) last_batch: u64,
     pub(crate) checkpoints: u64,
     pub(crate) checkpoint_time: Duration,
 }
@@ -131,10 +133,7 @@ impl Logged {
 
     /// Counts a finished checkpoint.
     pub(crate) fn count_checkpoint(&self, took: Duration) {
-        // The log is read first, because `append` locks the stats while it holds the log.
-        let bytes = self.log_bytes();
         let mut stats = self.lock_stats();
-        stats.bytes = bytes;
         stats.checkpoints += 1;
         stats.checkpoint_time += took;
     }
@@ -144,13 +143,11 @@ impl Logged {
         self.log().pin()
     }
 
-    pub(crate) fn last_logged(&self) -> u64 {
-        self.log().last_batch()
-    }
-
-    /// Returns whether a writer still has changes of the batches up to this one that no checkpoint has taken.
-    pub(crate) fn is_pinned(&self, batch: u64) -> bool {
-        self.log().last_unpinned() < batch
+    /// Returns whether the engine may lack a writer's changes of the batches up to this one. It never waits, since the log or a
+    /// checkpoint may be waiting for room.
+    pub(crate) fn is_checkpoint_pending(&self, batch: u64) -> bool {
+        let is_released = self.log.try_lock().is_ok_and(|mut log| log.last_unpinned() >= batch);
+        !is_released || self.is_checkpoint_unfinished.try_lock().is_err()
     }
 
     /// Logs frames and `edits` as one batch. Only `edits` become readable here. The frames' authors must hold pins.
@@ -173,7 +170,11 @@ impl Logged {
             log.set_has_events(true).map_err(|error| self.engine_error(error))?;
         }
         log.append(frames, sync).map_err(|error| self.engine_error(error))?;
-        self.lock_stats().bytes = log.bytes();
+        {
+            let mut stats = self.lock_stats();
+            stats.bytes = log.bytes();
+            stats.last_batch = log.last_batch();
+        }
         // The log stays locked, so that no checkpoint covers the batch before its edits are among the recent changes.
         if !edits.is_empty() {
             let mut recent = self.recent_mut();
@@ -223,7 +224,12 @@ impl Logged {
         self.recent_mut().frozen = Arc::default();
         // Segments go only once the number is on disk, or a replay would need them. The log forgets them first,
         // because the scrub takes a listed segment without a file for damage.
-        let first = self.log().release(covered);
+        let first = {
+            let mut log = self.log();
+            let first = log.release(covered);
+            self.lock_stats().bytes = log.bytes();
+            first
+        };
         delete_before(&self.folder, first).map_err(|error| self.engine_error(error))
     }
 
@@ -328,6 +334,14 @@ impl Engine for Logged {
 
     fn flush(&self) -> Result<(), EngineError> {
         self.checkpoint(Sorted::default(), None)
+    }
+
+    fn reclaim(&self, may_continue: &dyn Fn() -> bool) -> Result<bool, EngineError> {
+        self.checked.reclaim(may_continue)
+    }
+
+    fn needs_room(&self) -> bool {
+        self.checked.needs_room()
     }
 
     fn has_met_damage(&self) -> bool {

@@ -10,12 +10,15 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
 
 use redb::{
-    ConcurrencyMode, Database, DatabaseError, Durability, ReadOnlyDatabase, ReadableDatabase,
+    CompactionError, ConcurrencyMode, Database, DatabaseError, Durability, ReadOnlyDatabase, ReadableDatabase,
     ReadableTableMetadata as _, StorageError, TableDefinition,
 };
 
+use crate::storage::engine::batch_number::BATCH_KEY;
 use crate::storage::engine::redb::pages::Pages;
 use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_system_error};
@@ -24,9 +27,15 @@ use crate::storage::generation::Direction::{self, Ascending, Descending};
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
 /// The cache size.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
+/// How often and how long a compaction waits for readers.
+const READER_WAITS: u32 = 10;
+const READER_WAIT_TIME: Duration = Duration::from_millis(5);
 
 pub(super) struct Redb<D = Database> {
-    database: D,
+    /// Only a compaction needs it alone.
+    database: RwLock<D>,
+    /// Held during a commit, which may wait for room. A compaction behind it would hold up all readers.
+    committing: Mutex<()>,
     /// `None` for a damaged file.
     pages: Option<Pages>,
 }
@@ -68,14 +77,15 @@ impl Redb {
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let pages = Pages::open(file(folder)).map_err(open_error)?;
         let database = builder.create_with_backend(pages.clone()).map_err(open_error)?;
-        let engine = Self { database, pages: Some(pages) };
+        let engine = Self::new(database, Some(pages));
         // So that there is a table to read.
         engine.write(&mut std::iter::empty(), Sync::Disk)?;
         Ok(engine)
     }
 
     fn commit(&self, edits: &mut Edits<'_>, durability: Durability) -> Result<(), EngineError> {
-        let mut txn = self.database.begin_write().map_err(engine_error)?;
+        let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut txn = self.database().begin_write().map_err(engine_error)?;
         txn.set_durability(durability).map_err(engine_error)?;
         {
             let mut records = txn.open_table(RECORDS).map_err(engine_error)?;
@@ -94,8 +104,16 @@ impl Redb {
 type Records = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 impl<D: ReadableDatabase> Redb<D> {
+    fn new(database: D, pages: Option<Pages>) -> Self {
+        Self { database: RwLock::new(database), committing: Mutex::new(()), pages }
+    }
+
+    fn database(&self) -> RwLockReadGuard<'_, D> {
+        self.database.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn records(&self) -> Result<Records, EngineError> {
-        self.database.begin_read().map_err(engine_error)?.open_table(RECORDS).map_err(engine_error)
+        self.database().begin_read().map_err(engine_error)?.open_table(RECORDS).map_err(engine_error)
     }
 }
 
@@ -133,8 +151,33 @@ impl Engine for Redb {
         self.records()?.walk(range, Descending, visit)
     }
 
+    /// A commit copies each page that it changes, so a batch takes several on a nearly full disk. The log keeps its changes until
+    /// the engine has the batch number, which is therefore written last.
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
-        self.commit(edits, if sync == Sync::Disk { Durability::Immediate } else { Durability::None })
+        let max_edits = self.pages.as_ref().map_or(usize::MAX, Pages::max_edits_per_commit);
+        let mut edits: Vec<_> = edits.collect();
+        if edits.len() <= max_edits {
+            let durability = if sync == Sync::Disk { Durability::Immediate } else { Durability::None };
+            return self.commit(&mut edits.into_iter(), durability);
+        }
+        if let Some(at) = edits.iter().position(|(key, _)| *key == BATCH_KEY) {
+            edits[at..].rotate_left(1);
+        }
+        edits.chunks(max_edits).try_for_each(|part| self.commit(&mut part.iter().copied(), Durability::Immediate))
+    }
+
+    fn reclaim(&self, _: &dyn Fn() -> bool) -> Result<bool, EngineError> {
+        let Ok(_no_commit) = self.committing.try_lock() else { return Ok(false) };
+        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        // The reads under way end soon, but a snapshot does not.
+        for _ in 0..READER_WAITS {
+            match database.compact() {
+                Ok(_) => return Ok(true),
+                Err(CompactionError::TransactionInProgress) => std::thread::sleep(READER_WAIT_TIME),
+                Err(why) => return Err(engine_error(why)),
+            }
+        }
+        Ok(false)
     }
 
     fn sync(&self) -> Result<(), EngineError> {
@@ -168,7 +211,7 @@ impl Redb<ReadOnlyDatabase> {
         let mut builder = Database::builder();
         // In this mode a reader trusts the last commit, and needs nothing else of the file.
         builder.set_cache_size(CACHE_BYTES).set_concurrency_mode(ConcurrencyMode::SingleWriter);
-        catching_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(open_error)?, pages: None }))
+        catching_panics(|| Ok(Self::new(builder.open_read_only(path).map_err(open_error)?, None)))
     }
 }
 
@@ -227,7 +270,7 @@ impl Engine for Redb<ReadOnlyDatabase> {
     }
 
     fn count(&self) -> Option<u64> {
-        let count = || self.database.begin_read().ok()?.open_table(RECORDS).ok()?.len().ok();
+        let count = || self.database().begin_read().ok()?.open_table(RECORDS).ok()?.len().ok();
         catching_panics(|| Ok(count())).ok()?
     }
 }

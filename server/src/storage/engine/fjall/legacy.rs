@@ -61,7 +61,7 @@ pub(super) fn check_journals(path: &Path, entry: &Entry) -> Result<(), EngineErr
 pub(crate) fn unpack_groups(store: &Fjall, on_damage: &mut OnDamage<'_>) -> Result<Generation, EngineError> {
     let mut found = BTreeMap::new();
     let mut damage = None;
-    store.on_tree(|tree| {
+    store.tree.with(|tree| {
         let read = |item: fjall::Guard| item.into_inner().map(|(key, group)| (key.to_vec(), group.to_vec()));
         let items = || tree.records.prefix(GROUPS).map(read);
         found.extend(items().map_while(|item| item.map_err(|why| damage = Some(engine_error(why))).ok()));

@@ -13,6 +13,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
 use crate::storage::engine::{EngineError, Pace, missing_records};
+use crate::storage::space::{Volume, retry_while_full};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -33,6 +34,12 @@ impl Pages {
 
     fn checksums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
         self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of edits whose copied pages take a small part of the free space.
+    pub(super) fn max_edits_per_commit(&self) -> usize {
+        let free_pages = Volume::of(&self.path).free / PAGE_BYTES as u64;
+        usize::try_from(free_pages / 16).unwrap_or(usize::MAX).max(16)
     }
 
     /// Verifies each page against its checksum.
@@ -79,12 +86,15 @@ impl StorageBackend for Pages {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut checksums = self.checksums();
-        let written = self.file.write(offset, data);
-        for (checksum, page) in touched_pages(&mut checksums, offset, data) {
-            *checksum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
-        }
-        written
+        // After a failed write, redb would refuse reads too.
+        retry_while_full(&self.path, || {
+            let mut checksums = self.checksums();
+            let written = self.file.write(offset, data);
+            for (checksum, page) in touched_pages(&mut checksums, offset, data) {
+                *checksum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
+            }
+            written
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

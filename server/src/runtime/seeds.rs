@@ -1,0 +1,206 @@
+//! Finds a member at the `--join` addresses, or finds that this node must found the cluster.
+//!
+//! A new node that is one of its own seeds founds the cluster if all the others answer, none is a member, and it has the lowest id.
+//! A silent seed may be a member, so no timeout leads to a cluster.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use replica::NodeId;
+use tokio::time::sleep;
+
+use crate::error::Error;
+use crate::keyspace::slots;
+use crate::net::address::Place;
+use crate::node::Node;
+use crate::peer::handshake::Hello;
+use crate::peer::lane::Lane;
+use crate::peer::{REDIAL_TIME, REFUSAL_GRACE_TIME};
+use crate::runtime::dial::{DialledNode, dial};
+use crate::runtime::discover::resolve;
+use crate::runtime::listen::probe_error;
+
+/// How long a node looks for a member.
+const JOIN_TIME: Duration = Duration::from_secs(10);
+/// How long a new node that is one of several seeds waits for the others.
+const FOUNDING_TIME: Duration = Duration::from_secs(300);
+/// A round that took longer founds nothing, because its answers are stale.
+const MAX_ROUND_TIME: Duration = Duration::from_secs(5);
+/// How long a node that has answered a possible founder leaves the founding to it. This outlasts that node's round.
+const DEFERRAL_TIME: Duration = Duration::from_secs(10);
+
+pub(crate) enum Found {
+    /// A member, and the address at which it answered.
+    Member(NodeId, SocketAddr),
+    /// The seeds have no cluster, and leave its founding to this node.
+    NoCluster,
+}
+
+/// Records a handshake that this node is about to answer. The caller may be missing from this node's own view of DNS.
+pub(super) fn note_caller(node: &Node, hello: &Hello) {
+    if hello.node < node.id || hello.cluster.0.is_some() {
+        *node.membership.deferred_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+}
+
+/// Dials the seeds until one is a member, or this node must found the cluster. It must do that before it answers another handshake.
+pub(crate) async fn find(node: &Node) -> Result<Found, Error> {
+    let began = Instant::now();
+    let mut logged_at = began;
+    let mut refused_since = None;
+    loop {
+        // A name may resolve differently in the next round.
+        let mut round = Round::new();
+        if let Some(member) = round.dial_all(node).await? {
+            return Ok(member);
+        }
+        if round.makes_founder(node) {
+            return Ok(Found::NoCluster);
+        }
+        let has_other_seeds = round.failure.is_some() || !round.newcomers.is_empty();
+        let awaits_founding = round.has_met_itself && has_other_seeds && node.is_yet_to_join();
+        let error = round.into_error(node);
+        if is_refusal(&error) {
+            if refused_since.is_none() {
+                // Log now: a former member may continue with the nodes that it knows, and cancel this search.
+                tracing::warn!("{error}");
+            }
+            if refused_since.get_or_insert_with(Instant::now).elapsed() > REFUSAL_GRACE_TIME {
+                return Err(error);
+            }
+        } else if began.elapsed() > if awaits_founding { FOUNDING_TIME } else { JOIN_TIME } {
+            return Err(error);
+        } else if awaits_founding && logged_at.elapsed() > JOIN_TIME / 2 {
+            logged_at = Instant::now();
+            tracing::warn!("waiting for a member, or for all seeds of a new cluster: {error}");
+        }
+        sleep(REDIAL_TIME).await;
+    }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Refused(..) | Error::IdInUse(..))
+}
+
+/// Returns the number of nodes that found a cluster together. One name for several may not list them all yet.
+fn founding_nodes(node: &Node) -> usize {
+    if node.options.seeds().count() > 1 { 2 } else { usize::from(node.options.replicas).max(2) }
+}
+
+/// The answers to dialling every address of every seed once.
+struct Round {
+    began: Instant,
+    has_met_itself: bool,
+    /// The nodes that have yet to join a cluster, and the address of one.
+    newcomers: BTreeSet<NodeId>,
+    newcomer_address: Option<SocketAddr>,
+    /// The reason why some seed is unknown. A refusal is preferred.
+    failure: Option<Error>,
+}
+
+impl Round {
+    fn new() -> Self {
+        Self {
+            began: Instant::now(),
+            has_met_itself: false,
+            newcomers: BTreeSet::new(),
+            newcomer_address: None,
+            failure: None,
+        }
+    }
+
+    fn note_failure(&mut self, why: Error) {
+        if !self.failure.as_ref().is_some_and(is_refusal) {
+            self.failure = Some(why);
+        }
+    }
+
+    async fn dial_all(&mut self, node: &Node) -> Result<Option<Found>, Error> {
+        let resolved = join_all(node.options.seeds().map(resolve)).await;
+        self.began = Instant::now();
+        for addresses in resolved {
+            match addresses {
+                Ok(addresses) => {
+                    if let Some(member) = self.dial_seed(node, &addresses).await? {
+                        return Ok(Some(member));
+                    }
+                }
+                Err(why) => self.note_failure(why),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn dial_seed(&mut self, node: &Node, addresses: &[SocketAddr]) -> Result<Option<Found>, Error> {
+        let own = node.peer_address();
+        let has_own_family = addresses.iter().any(|address| address.is_ipv4() == own.is_ipv4());
+        for &address in addresses {
+            if address == own {
+                self.has_met_itself = true;
+                continue;
+            }
+            match dial(address, node, Lane::Bulk).await {
+                Ok(other) if other.is_member => match check_joinable(node, &other, address).await {
+                    Ok(()) => return Ok(Some(Found::Member(other.node, address))),
+                    Err(why @ (Error::OtherSlots { .. } | Error::OwnKeys(_))) => return Err(why),
+                    Err(why) => self.note_failure(why),
+                },
+                Ok(other) => {
+                    self.newcomers.insert(other.node);
+                    self.newcomer_address = Some(address);
+                }
+                Err(Error::JoinsItself(_)) => self.has_met_itself = true,
+                // A name such as `localhost` also has an IPv6 address, at which a node on IPv4 does not listen.
+                Err(Error::Join(..)) if has_own_family && address.is_ipv4() != own.is_ipv4() => {}
+                Err(why) => self.note_failure(why),
+            }
+        }
+        Ok(None)
+    }
+
+    fn makes_founder(&self, node: &Node) -> bool {
+        let is_new = node.is_yet_to_join() && node.membership.join.brought_keys_in_one_slot.is_none();
+        let have_all_answered = self.failure.is_none() && self.newcomers.len() + 1 >= founding_nodes(node);
+        let deferred_at = *node.membership.deferred_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first = self.newcomers.iter().all(|other| node.id < *other)
+            && deferred_at.is_none_or(|at| at.elapsed() > DEFERRAL_TIME);
+        is_new && self.has_met_itself && have_all_answered && is_first && self.began.elapsed() < MAX_ROUND_TIME
+    }
+
+    fn into_error(self, node: &Node) -> Error {
+        let seeds = node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(",");
+        let (found, needed) = (self.newcomers.len() + 1, founding_nodes(node));
+        match (self.failure, self.newcomer_address) {
+            (Some(why), _) => why,
+            (None, Some(_)) if self.has_met_itself && found < needed => {
+                let why = format!("{seeds} leads to {found} nodes, and a new cluster needs {needed} (--replicas)");
+                Error::Setting("--join".to_owned(), why)
+            }
+            (None, Some(address)) => Error::JoinsOthers(address),
+            (None, None) => Error::JoinsItself(seeds),
+        }
+    }
+}
+
+async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -> Result<(), Error> {
+    match node.membership.join.brought_keys_in_one_slot {
+        Some(are_one) if are_one != slots::peer_is_one_slot(other.capabilities) => {
+            Err(Error::OtherSlots { address, are_one })
+        }
+        Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
+        Some(_) if node.membership.join.had_slot_rules || slots::peer_has_rules(other.capabilities) => {
+            let why = "this node or the cluster has ONESLOT buckets or has moved keys between slots, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
+            Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
+        }
+        // If the member is unreachable at its advertised address, this node would join and then hear nothing.
+        _ => match other.peer_address.filter(|advertised| *advertised != address) {
+            Some(advertised) => probe_error(advertised)
+                .await
+                .map_or(Ok(()), |why| Err(Error::OutOfReach { dialled: address, place: advertised, why })),
+            None => Ok(()),
+        },
+    }
+}

@@ -1,0 +1,156 @@
+//! The tasks that keep a node running on a disk that fills up.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use replica::{Condition, Locality, PartitionId, View};
+use tokio::time::{sleep, timeout};
+
+use super::Task;
+use crate::node::Node;
+use crate::storage::engine::EngineKind;
+use crate::storage::space::{AMPLE_BYTES, Level};
+
+/// The pause between two measurements, with ample free space and with less.
+const RELAXED_TIME: Duration = Duration::from_millis(250);
+const ALERT_TIME: Duration = Duration::from_millis(10);
+/// The least pause between two reclaims, and the longest wait for the checkpoint before one.
+const RECLAIM_PAUSE: Duration = Duration::from_millis(500);
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);
+
+/// Measures the disk. As it fills, snapshots and saves end first, and then writes are refused.
+pub(super) async fn watch(task: Task) {
+    let node = &task.node;
+    let space = &node.disk.space;
+    // The most room that there has been while snapshots were open.
+    let mut best_room = 0;
+    let mut has_warned = false;
+    loop {
+        task.start_round();
+        let level = space.measure(node.disk.log_stats().bytes, node.disk.records().needs_room());
+        space.refuses_data.store(must_refuse_data(&node.view(), node, level), Relaxed);
+
+        let has_snapshots = node.frozen.count() > 0 || node.snapshots.borrow().is_running;
+        best_room = if has_snapshots { best_room.max(level.room) } else { level.room };
+        if must_end_snapshots(level, best_room - level.room) {
+            end_snapshots(node);
+        }
+
+        if level.is_low() && !has_warned {
+            let data = node.options.data.display();
+            tracing::warn!("{data} is nearly full: writes are refused after {} MiB more", level.spare() >> 20);
+            has_warned = true;
+        } else if level.spare() > 4 * level.volume.reserve {
+            has_warned = false;
+        }
+        task.finish_round(None);
+        sleep(if level.room > AMPLE_BYTES { RELAXED_TIME } else { ALERT_TIME }).await;
+    }
+}
+
+/// A full node that has stepped aside forwards its clients' writes. If most nodes are full, no write finds a quorum.
+fn must_refuse_data(view: &View, node: &Node, level: Level) -> bool {
+    let is_full = |member: &&_| **member != node.id && view.condition(**member) == Some(Condition::FullDisk);
+    let full_members = view.alive.iter().filter(is_full).count() + usize::from(level.is_full);
+    if 2 * full_members > view.alive.len() {
+        return true;
+    }
+    // Until the reserve is reached, there is time to step aside.
+    if !level.is_full || (level.has_room_for_peers() && !view.has_stepped_aside(node.id)) {
+        return false;
+    }
+    let coordinates = |locality| PartitionId::all().any(|it| view.coordinator_for(it, locality) == Some(node.id));
+    coordinates(Locality::Cluster) || coordinates(Locality::Zone)
+}
+
+/// Snapshots keep replaced records. The more of the disk has gone since they began, the earlier they end, because that space
+/// does not come back at once. A backup of a full node takes none, and goes on.
+fn must_end_snapshots(level: Level, taken_bytes: u64) -> bool {
+    let reserve = level.volume.reserve;
+    taken_bytes > reserve / 16 && level.spare() < (taken_bytes / 2).clamp(reserve / 4, 2 * reserve)
+}
+
+fn end_snapshots(node: &Node) {
+    node.disk.space.ends_save.store(true, Relaxed);
+    let ended = node.frozen.end_for_space();
+    if ended > 0 {
+        tracing::warn!(snapshots = ended, "ended the open snapshots, because the disk is nearly full");
+    }
+}
+
+/// The figures that show whether the engine has gained obsolete records.
+#[derive(Clone, Copy)]
+struct Contents {
+    level: Level,
+    keys: u64,
+    /// `None` until the first scrub has ended.
+    live_bytes: Option<u64>,
+}
+
+impl Contents {
+    fn of(node: &Node) -> Self {
+        Self { level: node.disk.space.level(), keys: node.memory.keys(), live_bytes: node.storage.live_bytes.total() }
+    }
+
+    fn has_shrunk_since(&self, before: &Self) -> bool {
+        let has_fewer_bytes = match (before.live_bytes, self.live_bytes) {
+            (Some(before), Some(now)) => now + self.level.volume.reserve / 16 < before,
+            (before, now) => before.is_none() && now.is_some(),
+        };
+        has_fewer_bytes || self.keys + self.keys / 64 < before.keys
+    }
+
+    /// Overwrites leave obsolete records, although the live ones do not change.
+    fn has_filled_since(&self, before: &Self) -> bool {
+        (self.level.is_full && !before.level.is_full)
+            || self.level.room + self.level.volume.reserve / 4 < before.level.room
+    }
+}
+
+/// Gives the space of removed and replaced records back while the disk is nearly full.
+pub(super) async fn reclaim(task: Task) {
+    let node = &task.node;
+    let space = &node.disk.space;
+    // As of the last complete round.
+    let mut last: Option<Contents> = None;
+    let mut pause = RECLAIM_PAUSE;
+    loop {
+        sleep(pause).await;
+        pause = RECLAIM_PAUSE;
+        let now = Contents::of(node);
+        // redb reuses its free pages, and its compaction holds up reads.
+        let is_needed = now.level.is_full || (now.level.is_low() && node.options.engine() == EngineKind::Fjall);
+        if !is_needed {
+            last = None;
+            continue;
+        }
+        let has_shrunk = last.is_some_and(|last| now.has_shrunk_since(&last));
+        if !has_shrunk && last.is_some_and(|last| !now.has_filled_since(&last)) && !space.has_waiting_write() {
+            continue;
+        }
+        if node.frozen.count() > 0 && !now.level.is_full {
+            continue;
+        }
+
+        task.start_round();
+        if now.level.is_full {
+            end_snapshots(node);
+        }
+        let has_deletions =
+            timeout(CHECKPOINT_WAIT, node.disk.checkpoint_workers()).await.is_ok() && !space.has_waiting_write();
+        let began = Instant::now();
+        let result = space.reclaiming(|| node.disk.records().reclaim(&|| space.may_wait.load(Relaxed)));
+        if let Err(why) = &result {
+            tracing::error!("no space could be reclaimed: {why}");
+        }
+        if has_deletions && result == Ok(true) {
+            // The next measurement has the freed space.
+            sleep(RELAXED_TIME).await;
+            last = Some(Contents { level: space.level(), ..now });
+        } else {
+            last = None;
+            pause = pause.max(began.elapsed());
+        }
+        task.finish_round(result.err().map(|why| why.to_string()));
+    }
+}

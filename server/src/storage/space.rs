@@ -1,0 +1,226 @@
+//! The free space of a data directory, and the reserve that lets a node delete keys and restart on a full disk.
+//!
+//! A file holds the reserve, so that other programs cannot take it. It is removed while the disk counts as full.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+
+const RESERVE_FILE: &str = "reserve";
+/// The reserve is an eighth of the file system, and at most this: twice the largest table that must be rewritten.
+const MAX_RESERVE_BYTES: u64 = 128 << 20;
+/// With this much free space, the file holds only enough for a restart.
+pub(crate) const AMPLE_BYTES: u64 = 2 << 30;
+const RESTART_BYTES: u64 = 2 << 20;
+/// The log may always grow to this size before a checkpoint.
+const MIN_LOG_BYTES: u64 = 1 << 20;
+const RETRY_TIME: Duration = Duration::from_millis(100);
+
+/// The directories of this process' nodes. An engine is opened by its path alone, and finds its node here.
+static WATCHED: Mutex<Vec<Weak<Space>>> = Mutex::new(Vec::new());
+
+/// One measurement of a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Volume {
+    pub(crate) free: u64,
+    pub(crate) reserve: u64,
+}
+
+impl Volume {
+    const UNLIMITED: Self = Self { free: u64::MAX / 4, reserve: MAX_RESERVE_BYTES };
+
+    /// A file system that does not report its size counts as unlimited.
+    pub(crate) fn of(path: &Path) -> Self {
+        match rustix::fs::statvfs(path) {
+            Ok(stats) if stats.f_blocks > 0 => Self {
+                free: stats.f_bavail.saturating_mul(stats.f_frsize).min(Self::UNLIMITED.free),
+                reserve: (stats.f_blocks.saturating_mul(stats.f_frsize) / 8).min(MAX_RESERVE_BYTES),
+            },
+            _ => Self::UNLIMITED,
+        }
+    }
+}
+
+/// The state of a node's disk at the last measurement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Level {
+    pub(crate) volume: Volume,
+    /// The free bytes, with the reserve and without those that the next checkpoints need.
+    pub(crate) room: u64,
+    pub(crate) is_full: bool,
+}
+
+impl Level {
+    /// Returns the bytes that can be added before the disk is full. A quarter of the reserve's size is left for writes in flight.
+    pub(crate) fn spare(&self) -> u64 {
+        self.room.saturating_sub(self.volume.reserve + self.volume.reserve / 4)
+    }
+
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_full || self.spare() < self.volume.reserve
+    }
+
+    /// Returns whether the writes that other nodes have accepted still fit.
+    pub(crate) fn has_room_for_peers(&self) -> bool {
+        self.room > self.volume.reserve
+    }
+
+    /// Returns the size at which the log needs a checkpoint, so that it never takes most of the spare room.
+    pub(crate) fn max_log_bytes(&self) -> u64 {
+        (self.spare() / 8).max(self.volume.reserve / 32).max(MIN_LOG_BYTES)
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct Space {
+    directory: PathBuf,
+    level: Mutex<Level>,
+    /// The number of threads that wait for room.
+    waiting: AtomicUsize,
+    /// Whether a write waits for room. Otherwise it fails: while the records open or close, nothing would make any.
+    pub(crate) may_wait: AtomicBool,
+    /// Whether commands that add data are refused.
+    pub(crate) refuses_data: AtomicBool,
+    /// Whether the running save must end.
+    pub(crate) ends_save: AtomicBool,
+    /// While the engine reclaims space: the bytes that were logged since it began.
+    logged_during_reclaim: Mutex<Option<u64>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Space {
+    /// Returns the space of a node without a disk.
+    pub(crate) fn unlimited() -> Arc<Self> {
+        Self::new(PathBuf::new())
+    }
+
+    fn new(directory: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            directory,
+            level: Mutex::new(Level { volume: Volume::UNLIMITED, room: Volume::UNLIMITED.free, is_full: false }),
+            waiting: AtomicUsize::new(0),
+            may_wait: AtomicBool::new(false),
+            refuses_data: AtomicBool::new(false),
+            ends_save: AtomicBool::new(false),
+            logged_during_reclaim: Mutex::new(None),
+        })
+    }
+
+    /// Releases the reserve of a locked directory for the node's start. The first measurement takes it again.
+    pub(crate) fn open(directory: &Path) -> Arc<Self> {
+        let space = Self::new(directory.to_owned());
+        space.hold(0);
+        let mut watched = lock(&WATCHED);
+        watched.retain(|space| space.strong_count() > 0);
+        watched.push(Arc::downgrade(&space));
+        space
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        *lock(&self.level)
+    }
+
+    pub(crate) fn has_waiting_write(&self) -> bool {
+        self.waiting.load(Relaxed) > 0
+    }
+
+    /// Measures the disk, and takes or releases the reserve. `engine_needs_room` is [`Engine::needs_room`](super::engine::Engine::needs_room).
+    pub(crate) fn measure(&self, log_bytes: u64, engine_needs_room: bool) -> Level {
+        let volume = Volume::of(&self.directory);
+        let held = std::fs::metadata(self.directory.join(RESERVE_FILE)).map_or(0, |file| file.len());
+        // In an engine, a record can take twice its size in the log.
+        let mut room = (volume.free + held).saturating_sub(2 * log_bytes);
+        // The file system does not report a quota, so a failed write counts more than its figures.
+        if self.has_waiting_write() || engine_needs_room {
+            room = 0;
+        }
+        let mut level = Level { volume, room, is_full: false };
+        // The margin keeps the node from stepping aside and back with each checkpoint.
+        let margin = if self.level().is_full { volume.reserve / 8 } else { 0 };
+        level.is_full = level.spare() <= margin;
+        *lock(&self.level) = level;
+
+        let wanted = if level.is_full {
+            0
+        } else if room > AMPLE_BYTES {
+            RESTART_BYTES
+        } else {
+            volume.reserve
+        };
+        if wanted != held {
+            self.hold(wanted);
+        }
+        level
+    }
+
+    /// Gives the reserve's file this size. Where that fails, the node still refuses writes in time, but other programs can take the rest.
+    fn hold(&self, bytes: u64) {
+        let path = self.directory.join(RESERVE_FILE);
+        let _ = std::fs::remove_file(&path);
+        if bytes == 0 {
+            return;
+        }
+        let allocate = |file: File| Ok(rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes)?);
+        if File::create(&path).and_then(allocate).is_err() {
+            let _ = std::fs::remove_file(&path);
+        }
+    }
+
+    /// Runs the engine's reclaim, during which the log must leave it room.
+    pub(crate) fn reclaiming<T>(&self, reclaim: impl FnOnce() -> T) -> T {
+        *lock(&self.logged_during_reclaim) = Some(0);
+        let result = reclaim();
+        *lock(&self.logged_during_reclaim) = None;
+        result
+    }
+
+    /// Delays a batch of the log while a reclaim needs the rest of the reserve. Deletions take space before they free any.
+    pub(crate) fn admit_batch(&self, bytes: u64) {
+        if let Some(logged) = lock(&self.logged_during_reclaim).as_mut() {
+            *logged += bytes;
+        }
+        while *lock(&self.logged_during_reclaim) > Some(MIN_LOG_BYTES) && self.may_wait.load(Relaxed) {
+            let Volume { free, reserve } = self.level().volume;
+            if free > reserve / 2 + reserve / 8 {
+                return;
+            }
+            std::thread::sleep(RETRY_TIME);
+        }
+    }
+}
+
+/// Repeats a write in a running node's directory while it fails for lack of space. It must not be a sync, which may succeed the
+/// second time without the data.
+pub(crate) fn retry_while_full<T, E: Display>(path: &Path, mut write: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let lacks_space = |result: &Result<T, E>| result.as_ref().is_err_and(|why| is_lack_of_space(&why.to_string()));
+    let mut result = write();
+    if !lacks_space(&result) {
+        return result;
+    }
+    let is_owner = |space: &Arc<Space>| path.starts_with(&space.directory) && space.may_wait.load(Relaxed);
+    let Some(space) = lock(&WATCHED).iter().filter_map(Weak::upgrade).find(is_owner) else { return result };
+    tracing::warn!("a write to {} waits for free space", path.display());
+    space.waiting.fetch_add(1, Relaxed);
+    while lacks_space(&result) && space.may_wait.load(Relaxed) {
+        std::thread::sleep(RETRY_TIME);
+        result = write();
+    }
+    space.waiting.fetch_sub(1, Relaxed);
+    result
+}
+
+/// The errors of an engine keep only the text of their cause.
+fn is_lack_of_space(error: &str) -> bool {
+    [Errno::NOSPC, Errno::DQUOT].iter().any(|errno| error.contains(&errno.to_string()))
+}
