@@ -146,6 +146,10 @@ impl Partition {
         self.checksums.begin();
         let attempts = self.apply_due_notes(txn, &mut pending);
         self.end_write(txn, attempts.as_ref().err());
+        if attempts.is_err() {
+            // The store may be readable the next time.
+            self.cancellations = Some(Default::default());
+        }
         Ok((attempts?, pending.changes))
     }
 

@@ -213,9 +213,10 @@ impl World<'_> {
         n: usize,
         work: impl FnOnce(&mut Core, Now, &MemoryStore, &mut Vec<Action>) -> R,
     ) -> Option<R> {
+        let mono_ms = self.local_ms(n);
         let node = &mut self.nodes[n];
-        let wall_ms = (START_WALL_MS + self.now_ms).saturating_add_signed(node.wall_offset_ms);
-        let now = Now { mono_ms: self.now_ms, wall_ms };
+        let wall_ms = (START_WALL_MS + mono_ms).saturating_add_signed(node.wall_offset_ms);
+        let now = Now { mono_ms, wall_ms };
         let (core, _) = node.process.as_mut()?;
         let mut actions = Vec::new();
         let before = core.clock(partition()).cloned().unwrap_or_default();
@@ -391,9 +392,10 @@ impl World<'_> {
     }
 
     pub(super) fn on_cluster(&mut self, n: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
+        let now_ms = self.local_ms(n);
         let Some((_, cluster)) = &mut self.nodes[n].process else { return };
         let mut actions = Vec::new();
-        work(cluster, self.now_ms, &mut actions);
+        work(cluster, now_ms, &mut actions);
         for action in actions {
             match action {
                 ClusterAction::Send(to, gossip) => self.send(n, to, Packet::Gossip(gossip)),

@@ -21,6 +21,8 @@ const SLOW_DISK_MS: u64 = 1_000;
 pub enum Sickness {
     /// It handles no event, and its last messages leave only when it goes on.
     Paused,
+    /// It is paused, and all its clocks stand still meanwhile, as those of a virtual machine can.
+    Suspended,
     /// No message reaches it.
     Deaf,
     /// None of its messages arrives.
@@ -69,6 +71,7 @@ pub(super) struct SickNode {
     node: Option<usize>,
     is_sick: bool,
     time_ms: Range<u64>,
+    clocks_stopped_at_ms: Option<u64>,
     last_arrival_ms: BTreeMap<Link, u64>,
     visits: BTreeMap<RequestId, (usize, Visit)>,
 }
@@ -80,7 +83,15 @@ pub fn run_with_sick_node(seed: u64, plan: &Plan, sickness: Sickness, clients: &
     let from_ms = WARM_UP_MS + dice.between(500, 1_500);
     let sick_ms = from_ms..from_ms + dice.between(300, 5_000);
     let (last_arrival_ms, visits) = Default::default();
-    let sick = SickNode { sickness, node: None, is_sick: false, time_ms: sick_ms.clone(), last_arrival_ms, visits };
+    let sick = SickNode {
+        sickness,
+        node: None,
+        is_sick: false,
+        time_ms: sick_ms.clone(),
+        clocks_stopped_at_ms: None,
+        last_arrival_ms,
+        visits,
+    };
     let mut world = World::new(seed, plan.clone(), clients, Some(sick));
     world.schedule(WARM_UP_MS, SimEvent::Client);
     world.schedule(sick_ms.start, SimEvent::Sicken);
@@ -101,6 +112,16 @@ impl World<'_> {
         self.sick.as_ref().filter(|sick| sick.is_sick && sick.node == Some(n)).map(|sick| sick.sickness)
     }
 
+    /// Returns the time on a node's own clock.
+    pub(super) fn local_ms(&self, n: usize) -> u64 {
+        match &self.sick {
+            Some(SickNode { node, time_ms, clocks_stopped_at_ms: Some(at_ms), .. }) if *node == Some(n) => {
+                at_ms + self.now_ms.saturating_sub(time_ms.end)
+            }
+            _ => self.now_ms,
+        }
+    }
+
     pub(super) fn has_slow_disk(&self, n: usize) -> bool {
         self.sickness_of(n) == Some(Sickness::SlowDisk)
     }
@@ -117,7 +138,7 @@ impl World<'_> {
         let until_ms = sick.time_ms.end;
         match sick.sickness {
             Sickness::HangingDisk => self.nodes[n].faults.sync_stall_until_ms = until_ms,
-            Sickness::Paused => self.schedule(until_ms, SimEvent::Wake(n)),
+            Sickness::Paused | Sickness::Suspended => self.schedule(until_ms, SimEvent::Wake(n)),
             _ => {}
         }
     }
@@ -149,8 +170,11 @@ impl World<'_> {
             _ => is_slow.then_some(Condition::SlowDisk),
         };
         // The pause begins here, so that the node has executed some requests without sending anything.
-        if let (Some(Sickness::Paused), Some(sick)) = (sickness, &self.sick) {
+        if let (Some(Sickness::Paused | Sickness::Suspended), Some(sick)) = (sickness, &mut self.sick) {
             node.busy_until_ms = sick.time_ms.end;
+            if sick.sickness == Sickness::Suspended {
+                sick.clocks_stopped_at_ms.get_or_insert(self.now_ms);
+            }
         }
         let used_links = std::mem::take(&mut node.used_links);
         self.on_cluster(n, |cluster, now, out| {
@@ -170,8 +194,10 @@ impl World<'_> {
     }
 
     pub(super) fn send_in_order(&mut self, link @ (from, to): Link, packet: Packet) {
-        let is_held = matches!(self.sickness_of(from), Some(Sickness::Mute | Sickness::CutOff | Sickness::Paused))
-            || matches!(self.sickness_of(to), Some(Sickness::Deaf | Sickness::CutOff));
+        let is_held = matches!(
+            self.sickness_of(from),
+            Some(Sickness::Mute | Sickness::CutOff | Sickness::Paused | Sickness::Suspended)
+        ) || matches!(self.sickness_of(to), Some(Sickness::Deaf | Sickness::CutOff));
         let zones = self.plan.zones.max(1);
         let trip_ms = self.rng.between(1, 8) + if from % zones == to % zones { 0 } else { 20 };
         let Some(sick) = &mut self.sick else { return };

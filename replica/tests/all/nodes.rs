@@ -2,7 +2,9 @@
 
 mod bundles;
 mod causal_order;
+mod claims;
 mod clock_skew;
+mod conditions;
 mod expiry;
 mod forwarding;
 mod handover;
@@ -16,6 +18,7 @@ mod procedures;
 mod range_reads;
 mod rank_index;
 mod restarts;
+mod retries;
 mod route_changes;
 mod routes;
 mod scrub_and_repair;

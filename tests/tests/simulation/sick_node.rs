@@ -118,7 +118,8 @@ impl Clients for Shoppers {
 
 fn check(served: &Served, sickness: Sickness, workload: Workload) -> Result<(), String> {
     served.violation.clone().map_or(Ok(()), Err)?;
-    let is_silence = matches!(sickness, Sickness::Paused | Sickness::Deaf | Sickness::Mute | Sickness::CutOff);
+    let is_silence =
+        matches!(sickness, Sickness::Paused | Sickness::Suspended | Sickness::Deaf | Sickness::Mute | Sickness::CutOff);
     let limit_ms = if workload == Workload::Plain { RETRY_MS } else { TAKEOVER_MS };
     let is_replaced = served.sick_ms.end - served.sick_ms.start + FIRST_MOMENTS_MS > replica::SILENCE_MS;
     let mut numbers = BTreeSet::new();
@@ -186,6 +187,11 @@ fn assert_served(sicknesses: &[Sickness]) {
 #[test]
 fn clients_are_served_while_a_node_is_paused() {
     assert_served(&[Sickness::Paused]);
+}
+
+#[test]
+fn clients_are_served_while_a_node_is_suspended_with_its_clocks() {
+    assert_served(&[Sickness::Suspended]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use replica::{Answer, Cluster, ClusterAction, Event, Operation, RequestId, Settings, View, Write};
+use replica::{Answer, Cluster, ClusterAction, Event, Operation, Settings, View, Write};
 
 use super::support::{Nodes, request};
 
@@ -77,60 +77,4 @@ fn starting_coordinator_does_not_take_over_before_its_deputy_has_connected() {
     nodes.process(0, Event::View(view_with_detour(&nodes)));
     nodes.pass_time(10);
     assert_second_owner_executes(&mut nodes, 0);
-}
-
-fn write(write: Write) -> replica::Request {
-    request("k", Operation::Write(write))
-}
-
-/// The views differ, as they do for a moment when a node returns.
-#[test]
-fn owners_that_both_get_requests_execute_in_turn() {
-    let increment = || write(Write::Increment(replica::CellId::value(), 1));
-    let mut nodes = Nodes::new(4, Settings::default());
-    nodes.set_view(3, &[1, 2, 3]);
-    let answers = nodes.answers_to(|nodes| {
-        let unsent = nodes.handle(0, Event::Client(RequestId(7), increment()));
-        nodes.process(3, Event::Client(RequestId(8), increment()));
-        nodes.deliver(0, unsent);
-    });
-    let [(_, Answer::Written(one)), (_, Answer::Written(other))] = &answers[..] else { panic!("{answers:?}") };
-    assert_ne!(one.number, other.number);
-}
-
-#[test]
-fn first_attempt_revives_no_key_whenever_it_runs() {
-    for runs_early in [true, false] {
-        for first in [Write::Set(vec![b'v'; 100_000]), Write::Add(vec!["member".into()])] {
-            for removal in [Write::RemoveKey, Write::Clear] {
-                let mut nodes = Nodes::new(3, Settings::default());
-                let mut forwarded = nodes.handle(2, Event::Client(RequestId(7), write(first.clone())));
-                if runs_early {
-                    let _lost = nodes.handle(0, Event::Peer(nodes.id(2), forwarded.remove(0).1));
-                }
-                assert!(matches!(nodes.answers_to(|nodes| nodes.up(&[1, 2]))[..], [(_, Answer::Written(_))]));
-                nodes.send(2, write(removal));
-                nodes.reopen(1);
-                nodes.up(&[0, 1, 2]);
-                nodes.pass_time(30);
-                nodes.deliver(2, forwarded);
-                assert!((0..3).all(|at| nodes.contents(at).cells.is_empty()), "{:?}", nodes.contents(0).cells.keys());
-            }
-        }
-    }
-}
-
-#[test]
-fn cancellation_spares_the_same_value_that_a_client_of_the_lost_node_writes_later() {
-    let add = || write(Write::Add(vec!["member".into()]));
-    let mut nodes = Nodes::new(3, Settings::default());
-    let _lost = nodes.handle(2, Event::Client(RequestId(7), add()));
-    nodes.up(&[1, 2]);
-    nodes.send(2, write(Write::RemoveKey));
-    nodes.pass_time(1);
-    nodes.up(&[0]);
-    assert!(matches!(nodes.send(0, add())[..], [(_, Answer::Written(_))]));
-    nodes.up(&[0, 1, 2]);
-    nodes.pass_time(30);
-    assert!((0..3).all(|at| nodes.contents(at).cells.keys().map(|(key, _)| &key[..]).eq([b"k"])));
 }

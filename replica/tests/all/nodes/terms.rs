@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crdt::reading;
 use replica::{
-    Answer, ByteString, CellKind, Failure, Keys, Message, Operation, Procedures, Quorum, QuorumKind, Read, Request,
-    Settings, Write,
+    Answer, ByteString, CellKind, Event, Failure, Keys, Message, Operation, Procedures, Quorum, QuorumKind, Read,
+    Request, RequestId, Settings, Write,
 };
 
 use super::support::{Nodes, request};
@@ -153,4 +153,19 @@ fn write_of_a_later_term_ends_a_term() {
     nodes.up_undetected(&[0]);
     assert_eq!(call(&mut nodes, 0, "failed"), None);
     assert_eq!(holder_after_healing(&mut nodes).as_deref(), Some("second"));
+}
+
+#[test]
+fn handover_fails_no_call_that_awaits_its_votes() {
+    let mut nodes = Nodes::with_procedures(4, Settings::default(), Arc::new(Lock));
+    assert_eq!(call(&mut nodes, 0, "first").as_deref(), Some(""));
+    nodes.set_view(3, &[1, 2, 3]);
+    let unsent = nodes.handle(0, Event::Client(RequestId(7), strict("second")));
+    let mut answers = nodes.send(3, strict("third"));
+    answers.extend(nodes.answers_to(|nodes| {
+        nodes.pass_time(2);
+        nodes.deliver(0, unsent);
+        nodes.pass_time(30);
+    }));
+    assert!(matches!(answers[..], [(_, Answer::Written(_)), (_, Answer::Written(_))]), "{answers:?}");
 }

@@ -5,6 +5,7 @@
 
 mod bundles;
 mod causal_order;
+mod handover;
 mod pipelines;
 mod routes;
 mod rules;
@@ -396,9 +397,18 @@ const MUTANTS: &[Mutant] = &[
 ];
 
 fn all() -> impl Iterator<Item = &'static Mutant> {
-    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, pipelines::RULES, routes::RULES, terms::RULES]
-        .into_iter()
-        .flatten()
+    [
+        MUTANTS,
+        rules::RULES,
+        causal_order::RULES,
+        bundles::RULES,
+        handover::RULES,
+        pipelines::RULES,
+        routes::RULES,
+        terms::RULES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn main() -> ExitCode {

@@ -1,0 +1,219 @@
+//! The conditions that pings find, and what the cores do about them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use replica::{
+    Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, NodeId, Operation, PING_MS,
+    Request, RequestId, Settings, Write,
+};
+
+use super::support::{Nodes, request};
+
+/// The membership state machines of three nodes.
+struct Pingers {
+    ids: [NodeId; 3],
+    clusters: [Cluster; 3],
+    now_ms: u64,
+    /// Whether a link holds its messages back, given the sender and the receiver.
+    is_cut: fn(usize, usize) -> bool,
+    in_flight: VecDeque<(usize, usize, Gossip)>,
+}
+
+impl Pingers {
+    fn of(nodes: &Nodes) -> Self {
+        let ids = [0, 1, 2].map(|at| nodes.id(at));
+        let mut members = nodes.view(0, &[0]).members.clone();
+        members.nodes.values_mut().zip(1..).for_each(|(member, port)| member.peer_address.set_port(port));
+        let clusters = ids.map(|id| Cluster::new(id, members.nodes[&id].clone(), Some(members.clone()), 3));
+        let mut this = Self { ids, clusters, now_ms: 0, is_cut: |_, _| false, in_flight: VecDeque::new() };
+        for at in 0..3 {
+            this.on(at, |cluster, _, out| cluster.start(out));
+        }
+        this.run(2_000);
+        assert!(this.clusters.iter().all(|cluster| cluster.view().alive.len() == 3));
+        this
+    }
+
+    fn on(&mut self, at: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
+        let mut out = Vec::new();
+        work(&mut self.clusters[at], self.now_ms, &mut out);
+        for action in out {
+            if let ClusterAction::Send(to, gossip) = action {
+                self.in_flight.push_back((at, self.ids.iter().position(|id| *id == to).expect("a member"), gossip));
+            }
+        }
+    }
+
+    fn deliver(&mut self) {
+        while let Some(index) = self.in_flight.iter().position(|(from, to, _)| !(self.is_cut)(*from, *to)) {
+            let (from, to, gossip) = self.in_flight.remove(index).expect("it was found");
+            let from = self.ids[from];
+            self.on(to, |cluster, now, out| cluster.receive(from, gossip, now, out));
+        }
+    }
+
+    fn run(&mut self, ms: u64) {
+        for _ in 0..ms / PING_MS {
+            self.now_ms += PING_MS;
+            for at in 0..3 {
+                if self.now_ms.is_multiple_of(HEARTBEAT_MS) {
+                    self.on(at, Cluster::tick);
+                }
+                self.on(at, |cluster, now, out| cluster.ping(now, &|_| true, out));
+            }
+            self.deliver();
+        }
+    }
+
+    fn cut_off_first(&mut self, ms: u64) {
+        self.is_cut = |from, to| from == 0 || to == 0;
+        self.run(ms);
+    }
+
+    fn declare(&mut self, at: usize, condition: Option<Condition>) {
+        self.on(at, |cluster, now, out| cluster.set_condition(condition, now, out));
+        self.run(500);
+    }
+
+    /// Returns the nodes that take another for silent, each with that one.
+    fn silences(&self) -> Vec<(usize, usize)> {
+        let pairs = (0..3).flat_map(|at| (0..3).map(move |other| (at, other)));
+        pairs.filter(|(at, other)| self.clusters[*at].view().is_silent(self.ids[*other])).collect()
+    }
+
+    fn publish(&self, nodes: &mut Nodes, to: &[usize]) {
+        for at in to {
+            nodes.process(*at, Event::View(Arc::clone(self.clusters[*at].view())));
+        }
+    }
+}
+
+fn start() -> (Nodes, Pingers) {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let pingers = Pingers::of(&nodes);
+    pingers.publish(&mut nodes, &[0, 1, 2]);
+    nodes.pass_time(20);
+    (nodes, pingers)
+}
+
+fn increment() -> Request {
+    request("k", Operation::Write(Write::Increment(CellId::value(), 1)))
+}
+
+fn set() -> Request {
+    request("k", Operation::Write(Write::Set(b"text".to_vec())))
+}
+
+#[test]
+fn only_a_node_that_no_peer_hears_is_silent() {
+    let (_, mut pingers) = start();
+    pingers.is_cut = |from, to| from + to == 1;
+    pingers.run(700);
+    assert_eq!(pingers.silences(), []);
+
+    let (_, mut pingers) = start();
+    pingers.cut_off_first(700);
+    assert_eq!(pingers.silences(), [(1, 0), (2, 0)]);
+}
+
+#[test]
+fn stall_of_the_observers_is_no_silence() {
+    let (_, mut pingers) = start();
+    pingers.cut_off_first(50);
+    pingers.now_ms += 700;
+    pingers.run(100);
+    assert_eq!(pingers.silences(), []);
+}
+
+#[test]
+fn silence_lasts_until_the_node_has_heard_of_it() {
+    let (_, mut pingers) = start();
+    pingers.is_cut = |from, _| from == 0;
+    pingers.run(100);
+    pingers.cut_off_first(600);
+    pingers.is_cut = |_, to| to == 0;
+    pingers.deliver();
+    assert_eq!(pingers.silences(), [(1, 0), (2, 0)]);
+    pingers.is_cut = |_, _| false;
+    pingers.run(200);
+    assert_eq!(pingers.silences(), []);
+}
+
+#[test]
+fn nodes_stay_if_most_have_a_bad_disk() {
+    let (_, mut pingers) = start();
+    let aside = |pingers: &Pingers| pingers.ids.map(|id| pingers.clusters[2].view().has_stepped_aside(id));
+    pingers.declare(0, Some(Condition::FullDisk));
+    assert_eq!(aside(&pingers), [true, false, false]);
+    pingers.declare(1, Some(Condition::SlowDisk));
+    assert_eq!(aside(&pingers), [false; 3]);
+}
+
+#[test]
+fn only_retryable_writes_bypass_a_silent_owner() {
+    let (mut nodes, mut pingers) = start();
+    pingers.cut_off_first(700);
+    nodes.up_undetected(&[1, 2]);
+    pingers.publish(&mut nodes, &[1, 2]);
+    assert!(matches!(nodes.send(2, set())[..], [(_, Answer::Written(_))]));
+    assert!(nodes.send(2, increment()).is_empty());
+}
+
+#[test]
+fn owner_that_may_be_cut_off_executes_nothing_until_it_has_caught_up() {
+    for client_at in [0, 2] {
+        let (mut nodes, mut pingers) = start();
+        pingers.cut_off_first(700);
+        nodes.up_undetected(&[1, 2]);
+        pingers.publish(&mut nodes, &[0, 1]);
+        nodes.send(1, set());
+        nodes.up_undetected(&[0, 1, 2]);
+        assert!(nodes.send(client_at, increment()).is_empty());
+
+        pingers.is_cut = |_, _| false;
+        pingers.run(200);
+        let answers = nodes.answers_to(|nodes| {
+            pingers.publish(nodes, &[0, 1]);
+            nodes.pass_time(5);
+        });
+        assert!(matches!(answers[..], [(_, Answer::Failed(_))]), "the key has a text: {answers:?}");
+    }
+}
+
+#[test]
+fn node_leaves_once_no_member_needs_it() {
+    for is_rerouted in [false, true] {
+        let (mut nodes, mut pingers) = start();
+        pingers.declare(0, Some(Condition::Leaving));
+        let mut in_flight = Vec::new();
+        if is_rerouted {
+            in_flight = nodes.handle(2, Event::Client(RequestId(7), increment()));
+            pingers.publish(&mut nodes, &[2]);
+        }
+        pingers.publish(&mut nodes, &[0, 1]);
+        nodes.pass_time(2);
+        assert!(!nodes.core(0).has_handed_over());
+        nodes.deliver(2, in_flight);
+        pingers.publish(&mut nodes, &[2]);
+        nodes.pass_time(2);
+        assert!(nodes.core(0).has_handed_over());
+    }
+}
+
+#[test]
+fn full_node_stores_no_data_and_catches_up_later() {
+    let (mut nodes, mut pingers) = start();
+    pingers.declare(0, Some(Condition::FullDisk));
+    pingers.publish(&mut nodes, &[0, 1, 2]);
+    nodes.core(0).set_has_room(false);
+    assert!(matches!(nodes.send(0, set())[..], [(_, Answer::Written(_))]));
+    nodes.pass_time(400);
+    assert!(nodes.contents(0).cells.is_empty());
+
+    nodes.core(0).set_has_room(true);
+    pingers.declare(0, None);
+    pingers.publish(&mut nodes, &[0, 1, 2]);
+    nodes.pass_time(30);
+    assert_eq!(nodes.contents(0).cells.len(), 1);
+}

@@ -1,0 +1,321 @@
+//! The rules of the handover and of retries, each taken out.
+
+use super::{Mutant, NODES};
+
+const SICK_NODE: &[&str] = &["test", "-p", "dotted-tests", "--test", "simulation", "sick_node::"];
+
+const CLAIMS: &str = "replica/src/core/coordinate/handover.rs";
+const START: &str = "replica/src/core/coordinate/pipeline/start.rs";
+const FAST: &str = "replica/src/core/coordinate/fast.rs";
+const CHANGES: &str = "replica/src/core/coordinate/route/changes.rs";
+const RETRY: &str = "replica/src/core/coordinate/retry.rs";
+const LEAVE: &str = "replica/src/core/coordinate/handover/leave.rs";
+const PINGS: &str = "replica/src/cluster/pings.rs";
+const CANCELLATION: &str = "replica/src/partition/cancellation.rs";
+const VIEW: &str = "replica/src/core/view.rs";
+const CORE: &str = "replica/src/core.rs";
+const UNFLUSHED: &str = "replica/src/core/coordinate/unflushed.rs";
+
+pub(super) const RULES: &[Mutant] = &[
+    Mutant {
+        name: "a write needs no claim",
+        file: START,
+        guard: "!self.claim(turn, view, task.route())",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "the fast path needs no claim",
+        file: FAST,
+        guard: "self.handovers.holds(request.route())",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "an owner goes on after its grant",
+        file: CLAIMS,
+        guard: "self.handovers.held[index_of(route)] = false;",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "a grant still counts after one in return",
+        file: CLAIMS,
+        guard: "own.grants.remove(&to);",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "a claimant does not catch up",
+        file: CLAIMS,
+        guard: "local.clock().has_all_of(clock)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "concurrent claims are both granted",
+        file: CLAIMS,
+        guard: "(own.number, self.me.node) < (number, from)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "concurrent claims both wait",
+        file: CLAIMS,
+        guard: "(own.number, self.me.node) < (number, from)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "the grant of an earlier claim counts",
+        file: CLAIMS,
+        guard: "claim.ticket == Some(ticket)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a claim waits for a silent owner",
+        file: CLAIMS,
+        guard: "view.is_silent(node)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a claim waits for a stuck owner",
+        file: CLAIMS,
+        guard: "turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a grant does not wait for a job",
+        file: CLAIMS,
+        guard: "self.jobs.is_busy(route.partition)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a grant does not wait for votes",
+        file: CLAIMS,
+        guard: "self.awaits_votes(route)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a bypassed owner keeps its grants",
+        file: VIEW,
+        guard: "self.handovers.lapse();",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "a paused owner keeps its grants",
+        file: CORE,
+        guard: "self.handovers.lapse_after_pause(gap_ms);",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "only the monotonic clock shows a pause",
+        file: CORE,
+        guard: "gap_ms.max(wall_gap_ms)",
+        replacement: "gap_ms",
+        args: NODES,
+    },
+    Mutant {
+        name: "a node that had a bad disk does not catch up",
+        file: VIEW,
+        guard: "before.is_impaired(view.me)",
+        replacement: "false",
+        args: SICK_NODE,
+    },
+    Mutant {
+        name: "the write of an overdue sender is executed",
+        file: CHANGES,
+        guard: "view.is_overdue(from) || !view.alive.contains(&from)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a node that is cut off goes on",
+        file: CHANGES,
+        guard: "view.may_be_cut_off()",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a returning node does not wait for the owners",
+        file: START,
+        guard: "self.awaits_owners(view, next, turn.now.mono_ms)",
+        replacement: "false",
+        args: SICK_NODE,
+    },
+    Mutant {
+        name: "an overdue node is sent writes",
+        file: CHANGES,
+        guard: "!view.conditions.overdue.is_empty()",
+        replacement: "false",
+        args: SICK_NODE,
+    },
+    Mutant {
+        name: "a conditional command bypasses a silent owner",
+        file: CHANGES,
+        guard: "view.bypasses_silent_owner(route)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "requests wait for a silent node",
+        file: CHANGES,
+        guard: "read.is_some() || write.is_some()",
+        replacement: "false",
+        args: SICK_NODE,
+    },
+    Mutant {
+        name: "a cancelled attempt is executed",
+        file: START,
+        guard: "self.is_cancelled(next.caller.origin())",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "the fast path executes a cancelled attempt",
+        file: FAST,
+        guard: "self.is_cancelled(caller.origin())",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a retried read sees a later write",
+        file: START,
+        guard: "self.could_see_later_write(task.origin, partition)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a retry cancels nothing",
+        file: "replica/src/core/coordinate/write.rs",
+        guard: "self.cancel_abandoned(turn, task.origin, task.partition, &changes)",
+        replacement: "Vec::<crate::message::Change>::new()",
+        args: NODES,
+    },
+    Mutant {
+        name: "a retry can be dated before its first attempt",
+        file: "replica/src/core/coordinate.rs",
+        guard: "self.advance_past_owner_clocks(turn.now);",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "a cancellation removes the entries of any node",
+        file: CANCELLATION,
+        guard: "dot.actor.node == author",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a cancellation removes later entries",
+        file: CANCELLATION,
+        guard: "entry.at < retried.at",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a cancellation removes other values",
+        file: CANCELLATION,
+        guard: "fingerprint(id.kind, dot, entry) == Some(retried.fingerprint)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a retry undoes a later write of its connection",
+        file: RETRY,
+        guard: "self.is_write_overtaken(pending.partition, ticket)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a failed write is not cancelled",
+        file: RETRY,
+        guard: "self.request_cancellation(turn, pending.route(), Attempt { sender: self.me.node, ticket, receiver: to });",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
+        name: "a member that still sends requests lets a node leave",
+        file: LEAVE,
+        guard: "view.has_stepped_aside(from)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a member that awaits an answer lets a node leave",
+        file: LEAVE,
+        guard: "self.pending_requests.values().any(awaits_answer)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a silence needs no witness",
+        file: PINGS,
+        guard: "has_witness || self.pings.links.len() == 1",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a broken link is a silence",
+        file: PINGS,
+        guard: "report.overdue.contains(&node)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "an old answer ends a silence",
+        file: PINGS,
+        guard: "asked_ms > self.overdue_until_ms",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a stall counts as the silence of the peers",
+        file: PINGS,
+        guard: "PING_MS + PING_MS / 2",
+        replacement: "u64::MAX",
+        args: NODES,
+    },
+    Mutant {
+        name: "all nodes step aside",
+        file: PINGS,
+        guard: "2 * bad_disks <= self.view.alive.len()",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "an answer waits for a hanging disk",
+        file: UNFLUSHED,
+        guard: "keeps_its_place(&answer)",
+        replacement: "false",
+        args: SICK_NODE,
+    },
+    Mutant {
+        name: "an owner confirms events that it lacks",
+        file: UNFLUSHED,
+        guard: "clock.has_all_of(events)",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a full node stores the writes of others",
+        file: "replica/src/core/replicate.rs",
+        guard: "self.has_room_for_delta(&changes, unmet_needs.is_some())",
+        replacement: "true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a full node pulls data",
+        file: "replica/src/core/anti_entropy/pull.rs",
+        guard: "self.has_room_for_page(&page)",
+        replacement: "true",
+        args: NODES,
+    },
+];
