@@ -43,7 +43,12 @@ groups:
         expr: dotted_disk_free_bytes < 2^30 or predict_linear(dotted_disk_free_bytes[1h], 4 * 3600) < 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "the disk of {{ $labels.instance }} is nearly full, and the node exits when it is"}
+        annotations: {summary: "the disk of {{ $labels.instance }} is nearly full"}
+      - alert: DottedDiskFull
+        expr: dotted_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "the disk of {{ $labels.instance }} is full, and the node stores no more data"}
       - alert: DottedDiskSlow
         expr: dotted_disk_slow == 1
         for: 1m

@@ -3,10 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
-use crate::support::{Process, dotted, stdout_of, three_nodes, until_synced, values_of};
+use crate::support::{Process, compile_library, dotted, three_nodes, until_synced, values_of};
 
 const LIBRARY: &str = r#"
 #define _GNU_SOURCE
@@ -33,16 +32,9 @@ fn shift(data: &Path, seconds: i64) {
 
 /// Starts the node `c` with a clock that is two hours ahead.
 fn serve_ahead(data: &Path, flags: &[&str]) -> Process {
-    std::fs::write(data.join("shift.c"), LIBRARY).unwrap();
-    stdout_of(
-        &Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"])
-            .current_dir(data)
-            .output()
-            .unwrap(),
-    );
+    let library = compile_library(LIBRARY, data);
     shift(data, 7_200);
-    let [library, link] = ["shift.so", "shift"].map(|name| data.join(name).display().to_string());
+    let link = data.join("shift").display().to_string();
     Process::try_serve_with(&data.join("c"), flags, &[("LD_PRELOAD", &library), ("SHIFT_LINK", &link)]).unwrap()
 }
 

@@ -1,38 +1,43 @@
-//! A disk with no space left: the node ends, clearly, before it promises anything more, and comes back with all it has
-//! promised.
+//! A full disk refuses the writes that add data, and no more.
 #![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
 
-use std::path::Path;
+use std::ops::Range;
+use std::path::PathBuf;
 use std::process::Command;
 
-use crate::support::{Client, Process, Value, dotted_path};
+use crate::support::{Client, Process, dotted, dotted_path, error_of};
 
-const VALUE_BYTES: usize = 3 * 1024 * 1024;
+const VALUE_BYTES: usize = 100_000;
+const ENGINES: [&str; 2] = ["fjall", "redb"];
 
-/// What bounds the space.
-#[derive(Clone, Copy, Debug)]
-enum SpaceLimit {
-    /// A file system of this size, where one can be mounted.
-    FileSystem,
-    /// A limit on the size of files, which is another error of the system.
-    FileSize,
-}
-
-/// A mounted file system; it ends with this value.
+/// A file system of 96 MiB, whose reserve is 12 MiB.
 struct Mount(tempfile::TempDir);
 
 impl Mount {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(folder.path()).output();
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=96m", "tmpfs"]).arg(folder.path()).output();
         assert!(mounted.as_ref().is_ok_and(|output| output.status.success()), "cannot mount a tmpfs: {mounted:?}");
         Self(folder)
     }
 
-    fn grow(&self) {
-        let grown = Command::new("mount").args(["-o", "remount,size=400m"]).arg(self.0.path()).status();
-        assert!(grown.unwrap().success());
+    fn serve(&self, flags: &[&str]) -> Process {
+        Process::serve(&self.0.path().join("data"), flags)
+    }
+
+    /// Takes all free space at once, as another program would. Returns the file.
+    fn fill(&self, name: &str) -> PathBuf {
+        let path = self.0.path().join(name);
+        let file = std::fs::File::create(&path).unwrap();
+        loop {
+            let stats = rustix::fs::statvfs(&path).unwrap();
+            let free = stats.f_bavail * stats.f_frsize;
+            // The node may have taken some meanwhile.
+            if free == 0 || rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, free).is_ok() {
+                return path;
+            }
+        }
     }
 }
 
@@ -43,75 +48,171 @@ impl Drop for Mount {
 }
 
 fn value(n: u64) -> Vec<u8> {
-    let mut random = fastrand::Rng::with_seed(n);
-    (0..VALUE_BYTES).map(|_| random.u8(..)).collect()
+    let mut bytes = vec![0; VALUE_BYTES];
+    fastrand::Rng::with_seed(n).fill(&mut bytes);
+    bytes
 }
 
-/// Writes a value, and returns whether that was acknowledged.
-fn set(client: &mut Client, n: u64) -> bool {
+fn set(client: &mut Client, n: u64) -> String {
     let reply = client.try_call_frame(&[b"SET".to_vec(), format!("key{n}").into_bytes(), value(n)]);
-    reply.is_ok_and(|reply| reply.text() == "OK")
+    reply.map_or_else(|why| why.to_string(), |reply| reply.text())
 }
 
-/// `dotted serve`, which may make no file greater than 16 MiB.
-fn serve_bounded(data: &Path, engine: &str) -> Process {
-    // fjall creates a larger, sparse file with its directory.
-    drop(Process::serve(data, &["--engine", engine]));
-    let mut command = Command::new("sh");
-    let script = "trap '' XFSZ; ulimit -f 32768; exec \"$@\"";
-    command.args(["-c", script, "sh", dotted_path(), "serve", "--listen", "127.0.0.1:0"]);
-    command.args(["--engine", engine, "--data"]).arg(data);
-    Process::run(command).unwrap_or_else(|output| panic!("the node did not start: {output}"))
+fn set_all(client: &mut Client, keys: Range<u64>) {
+    keys.for_each(|n| assert_eq!(set(client, n), "OK"));
 }
 
-fn check_full_disk(way: SpaceLimit, engine: &str) {
-    let mount = matches!(way, SpaceLimit::FileSystem).then(Mount::new);
-    let folder = tempfile::tempdir().unwrap();
-    let data = mount.as_ref().map_or(folder.path(), |mount| mount.0.path()).join("data");
-    let mut node = match way {
-        SpaceLimit::FileSystem => Process::serve(&data, &["--engine", engine]),
-        SpaceLimit::FileSize => serve_bounded(&data, engine),
-    };
-    if mount.is_some() {
-        node.until_logged("is nearly full");
+/// Returns the number of acknowledged keys, and the next reply.
+fn set_until_refused(client: &mut Client) -> (u64, String) {
+    (0..2_000).map(|n| (n, set(client, n))).find(|(_, reply)| reply != "OK").unwrap()
+}
+
+fn assert_stored(client: &mut Client, keys: impl Iterator<Item = u64>) {
+    for n in keys {
+        assert!(client.call_frame(&["GET", &format!("key{n}")]).bytes() == value(n), "key{n}");
     }
-    let mut client = node.client();
-    let mut acknowledged = 0;
-    while acknowledged < 100 && set(&mut client, acknowledged) {
-        acknowledged += 1;
-    }
-    assert!((3..100).contains(&acknowledged), "{engine}, {way:?}: {acknowledged} were acknowledged");
-    assert_eq!(node.wait().code(), Some(74), "{engine}, {way:?}: {}", node.log());
-    node.until_logged("there is no space left for the records in ");
-    let log = node.log();
-    assert!(log.contains(&data.display().to_string()) && log.contains("make space and start it again"), "{log}");
-    if let Some(mount) = &mount {
-        mount.grow();
-    }
-    let node = Process::serve(&data, &["--engine", engine]);
-    assert!(!node.log().contains("damaged"), "{}", node.log());
-    let mut client = node.client();
-    for n in 0..acknowledged {
-        let request = [b"GET".to_vec(), format!("key{n}").into_bytes()];
-        let Value::Bulk(kept) = client.call_frame(&request) else {
-            panic!("{engine}, {way:?}: key{n} of {acknowledged} was acknowledged");
-        };
-        assert!(kept == value(n), "{engine}, {way:?}: key{n}");
-    }
-    assert!(set(&mut client, 1_000), "{}", node.log());
-    println!("{engine}, {way:?}: {acknowledged} values of {VALUE_BYTES} bytes were acknowledged, and are there");
+}
+
+fn until_writable(client: &mut Client) {
+    client.until("SET probe 1", |reply| reply == "OK");
 }
 
 #[test]
 #[ignore = "needs the right to mount a tmpfs"]
-fn full_file_system_stops_the_node_and_loses_no_acknowledged_write() {
-    check_full_disk(SpaceLimit::FileSystem, "fjall");
-    check_full_disk(SpaceLimit::FileSystem, "redb");
+fn node_that_fills_its_disk_refuses_writes_and_keeps_all_keys() {
+    for engine in ENGINES {
+        let mount = Mount::new();
+        let mut node = mount.serve(&["--engine", engine]);
+        let (count, refusal) = set_until_refused(&mut node.client());
+        assert!(refusal.starts_with("OOM") && refusal.contains("disk is full"), "{engine}: {refusal}");
+        node.until_logged("is nearly full");
+        node.kill();
+        let node = mount.serve(&["--engine", engine]);
+        assert_stored(&mut node.client(), 0..count);
+        assert_eq!(node.client().run("FLUSHALL"), "OK");
+        until_writable(&mut node.client());
+    }
 }
 
 #[test]
+#[ignore = "needs the right to mount a tmpfs"]
+fn reserve_allows_a_restart_and_deletions_that_bring_space_back() {
+    for engine in ENGINES {
+        let mount = Mount::new();
+        // Each restart checkpoints, so that no later checkpoint frees the log's space.
+        for keys in [0..100, 100..200] {
+            let mut node = mount.serve(&["--engine", engine]);
+            set_all(&mut node.client(), keys);
+            node.terminate();
+            assert!(node.wait().success());
+        }
+        mount.fill("other");
+        let node = mount.serve(&["--engine", engine]);
+        let mut client = node.client();
+        // redb may first give back pages that it had free.
+        if engine == "fjall" {
+            assert!(set(&mut client, 0).starts_with("OOM"));
+            client.until("DOT.STATUS", |status| status.contains("is full, and writes that add data are refused"));
+        }
+        for n in (0..200).step_by(2) {
+            assert_eq!(client.run(&format!("DEL key{n}")), "1");
+        }
+        until_writable(&mut client);
+        assert_stored(&mut client, (1..200).step_by(2));
+    }
+}
+
+#[test]
+#[ignore = "needs the right to mount a tmpfs"]
+fn snapshots_and_saves_end_before_the_disk_is_full() {
+    let mount = Mount::new();
+    let node = mount.serve(&[]);
+    let (mut client, mut reader) = (node.client(), node.client());
+    set_all(&mut client, 0..10);
+    reader.run("DOT.SNAPSHOT OPEN");
+    let mut count = 10;
+    while !reader.run("DOT.SNAPSHOT SCAN 0").contains("ERR a disk is nearly full") {
+        assert_eq!(set(&mut client, count), "OK");
+        count += 1;
+    }
+    for n in count..500 {
+        while set(&mut client, n).starts_with("OOM") {
+            until_writable(&mut client);
+        }
+    }
+    assert!(client.run("SAVE").starts_with("ERR"));
+    until_writable(&mut client);
+    assert_stored(&mut client, 0..500);
+}
+
+#[test]
+#[ignore = "needs the right to mount a tmpfs"]
+fn node_outlasts_the_loss_of_its_reserve() {
+    let mount = Mount::new();
+    let node = mount.serve(&[]);
+    let mut client = node.client();
+    let keys: Vec<String> = (0..2_000).map(|n| format!("{n:0400}")).collect();
+    client.pipeline(&keys.iter().map(|key| vec!["SET", key, "1"]).collect::<Vec<_>>());
+    let other = mount.fill("other");
+    node.until_logged("is full");
+    client.until("DOT.STATUS", |_| !mount.0.path().join("data/reserve").exists());
+    std::thread::scope(|scope| {
+        mount.fill("first");
+        let deleter = scope.spawn(|| client.pipeline(&keys.iter().map(|key| vec!["DEL", key]).collect::<Vec<_>>()));
+        node.until_logged("waits for free space");
+        assert_eq!(node.client().run("PING"), "PONG");
+        std::fs::remove_file(other).unwrap();
+        assert!(deleter.join().unwrap().iter().all(|reply| reply == "1"));
+    });
+    until_writable(&mut client);
+}
+
+#[test]
+#[ignore = "needs the right to mount a tmpfs"]
+fn full_node_steps_aside_and_catches_up() {
+    let (data, mount) = (tempfile::tempdir().unwrap(), Mount::new());
+    let a = Process::serve(&data.path().join("a"), &[]);
+    let b = Process::serve(&data.path().join("b"), &["--join", &a.peer_address()]);
+    let c = mount.serve(&["--name", "c", "--join", &a.peer_address()]);
+    for node in [&a, &b, &c] {
+        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+    }
+    let other = mount.fill("other");
+    set_all(&mut a.client(), 0..200);
+    a.until_logged("the disk of c is full, so other owners coordinate");
+    assert!(error_of(&dotted(&["status", "--node", &a.address])).contains("the disk of c is full"));
+    set_all(&mut c.client(), 200..220);
+    assert_stored(&mut c.client(), 0..220);
+
+    std::fs::remove_file(other).unwrap();
+    a.until_logged("the disk of c has recovered");
+    crate::support::until_synced(&[&a, &b, &c]);
+    drop((a, b));
+    c.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n0").count() == 2);
+    assert_stored(&mut c.client(), 0..220);
+}
+
+/// No deletion helps against a limit on the size of files.
+#[test]
 #[ignore = "long: needs an optimized server"]
 fn file_size_limit_stops_the_node_and_loses_no_acknowledged_write() {
-    check_full_disk(SpaceLimit::FileSize, "fjall");
-    check_full_disk(SpaceLimit::FileSize, "redb");
+    for engine in ENGINES {
+        let data = tempfile::tempdir().unwrap();
+        // fjall creates a larger, sparse file with its directory.
+        drop(Process::serve(data.path(), &["--engine", engine]));
+        let mut command = Command::new("sh");
+        let script = "trap '' XFSZ; ulimit -f 32768; exec \"$@\"";
+        command.args(["-c", script, "sh", dotted_path(), "serve", "--listen", "127.0.0.1:0", "--timeout-ms", "20000"]);
+        command.args(["--engine", engine, "--data"]).arg(data.path());
+        let mut node = Process::run(command).unwrap();
+        let (count, _) = set_until_refused(&mut node.client());
+        assert!(count > 100, "{engine}: {count}");
+        assert_eq!(node.wait().code(), Some(74));
+        node.until_logged(&format!("there is no space left for the records in {}", data.path().display()));
+
+        let node = Process::serve(data.path(), &["--engine", engine]);
+        assert!(!node.log().contains("damaged"));
+        assert_stored(&mut node.client(), 0..count);
+        set_all(&mut node.client(), 0..1);
+    }
 }

@@ -75,6 +75,7 @@ mod scripts;
 mod sessions;
 mod shared_cluster;
 mod slot_moves;
+mod slow_disk;
 mod snapshots;
 mod standalone;
 mod streams;

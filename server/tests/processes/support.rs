@@ -10,7 +10,7 @@ pub(crate) use self::cluster::{Restartable, chained_nodes, three_nodes, three_no
 pub(crate) use self::http::{Http, Response};
 pub(crate) use self::ports::{free_address, three_free_ports};
 pub(crate) use self::process::{
-    LONG_TIMEOUT_MS, Process, dotted, dotted_path, dotted_with, error_of, in_memory, stdout_of,
+    LONG_TIMEOUT_MS, Process, compile_library, dotted, dotted_path, dotted_with, error_of, in_memory, stdout_of,
 };
 pub(crate) use self::redis_server::Redis;
 pub(crate) use crate::resp_client::{Client, TIMEOUT, Value, request, tcp_stream};

@@ -217,3 +217,11 @@ pub(crate) fn error_of(output: &Output) -> String {
     assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
+
+/// Compiles C source in a folder, and returns the path for `LD_PRELOAD`.
+pub(crate) fn compile_library(source: &str, folder: &Path) -> String {
+    std::fs::write(folder.join("preload.c"), source).expect("the folder is writable");
+    let flags = ["-shared", "-fPIC", "-o", "preload.so", "preload.c", "-ldl"];
+    stdout_of(&Command::new("cc").args(flags).current_dir(folder).output().expect("cc is installed"));
+    folder.join("preload.so").display().to_string()
+}
