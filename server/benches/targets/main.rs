@@ -14,6 +14,7 @@ mod applications;
 mod cluster;
 mod costs;
 mod documents;
+mod failover;
 mod feeds;
 mod jobs;
 mod load;
@@ -66,6 +67,7 @@ fn main() {
     jobs::run(&chosen, &scratch.path().join("jobs"));
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));
+    failover::run(&chosen, &scratch.path().join("failover"));
     zones::run(&chosen, &scratch.path().join("zones"));
     documents::run(&chosen, &scratch.path().join("documents"));
     feeds::run(&chosen, &scratch.path().join("feeds"));
