@@ -43,9 +43,11 @@ impl Core {
                 unreachable!("a request about one key needs a quorum")
             }
         };
+        // A census has the form of a page. That of `INFO` must not wait for the disk.
+        let is_statistic = matches!(request.operation, Operation::Census { .. }) && !request.is_listing();
         match answer {
             // A page shows keys, so it waits for their writes like a read.
-            Ok(page @ (Answer::Page(..) | Answer::Mapped(..))) => {
+            Ok(page @ (Answer::Page(..) | Answer::Mapped(..))) if !is_statistic => {
                 self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(page));
             }
             Ok(answer) => turn.out.push(origin.answer(answer)),
