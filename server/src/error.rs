@@ -187,8 +187,8 @@ impl fmt::Display for Error {
             ),
             Error::JoinsOthers(address) => write!(
                 f,
-                "the node at {address}, given with --join, has not joined a cluster itself: start one node without \
-                 --join to create the cluster, or give every node the addresses of all"
+                "the node at {address}, given with --join, has not joined a cluster itself: for a new cluster, give \
+                 every node the addresses of all, or start one node without --join"
             ),
             Error::NowhereToReach(address) => {
                 write!(f, "other nodes cannot reach this one at {address}, a wildcard address: set --advertise HOST")

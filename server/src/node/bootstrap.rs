@@ -14,6 +14,8 @@ struct Progress {
     logged_at: Instant,
     done: usize,
     left: usize,
+    /// Whether an unreachable member has some of those left.
+    is_stalled: bool,
 }
 
 impl Progress {
@@ -25,6 +27,9 @@ impl Progress {
     /// The estimate takes all partitions to have one size.
     fn describe(&self, now: Instant) -> String {
         let counts = format!("{} of {} copied", self.done, self.done + self.left);
+        if self.is_stalled {
+            return format!("{counts}, waiting for an unreachable member");
+        }
         if self.done == 0 {
             return counts;
         }
@@ -45,7 +50,8 @@ impl Bootstrap {
         if view.members.are_yet_to_join() {
             return;
         }
-        let left = PartitionId::all().map(|partition| view.replicas(partition).filling.len()).sum();
+        let receivers = || PartitionId::all().flat_map(|partition| &view.replicas(partition).filling);
+        let left = receivers().count();
         let now = Instant::now();
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if left == 0 {
@@ -54,8 +60,9 @@ impl Bootstrap {
             }
             return;
         }
-        let progress = current.get_or_insert(Progress { began: now, logged_at: now, done: 0, left });
+        let progress = current.get_or_insert(Progress { began: now, logged_at: now, done: 0, left, is_stalled: false });
         progress.note(left);
+        progress.is_stalled = receivers().any(|node| !view.alive.contains(node));
         if now - progress.logged_at > LOG_TIME {
             progress.logged_at = now;
             tracing::info!("bootstrapping partition replicas: {}", progress.describe(now));
@@ -76,7 +83,7 @@ mod tests {
     fn time_left_follows_the_pace_so_far_and_further_joins() {
         let began = Instant::now();
         let later = began + Duration::from_secs(30);
-        let mut progress = Progress { began, logged_at: began, done: 0, left: 400 };
+        let mut progress = Progress { began, logged_at: began, done: 0, left: 400, is_stalled: false };
         assert_eq!(progress.describe(later), "0 of 400 copied");
         progress.note(300);
         assert_eq!(progress.describe(later), "100 of 400 copied, about 90 s left");

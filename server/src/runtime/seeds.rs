@@ -27,6 +27,8 @@ use crate::runtime::listen::probe_error;
 const JOIN_TIME: Duration = Duration::from_secs(10);
 /// How long a new node that is one of several seeds waits for the others.
 const FOUNDING_TIME: Duration = Duration::from_secs(300);
+/// The least wait before a founding. Members that are no seeds dial a silent seed every second.
+const LISTEN_TIME: Duration = Duration::from_secs(3);
 /// A round that took longer founds nothing, because its answers are stale.
 const MAX_ROUND_TIME: Duration = Duration::from_secs(5);
 /// How long a node that has answered a possible founder leaves the founding to it. This outlasts that node's round.
@@ -39,11 +41,18 @@ pub(crate) enum Found {
     NoCluster,
 }
 
-/// Records a handshake that this node is about to answer. The caller may be missing from this node's own view of DNS.
+/// Records a handshake that this node is about to answer.
 pub(super) fn note_caller(node: &Node, hello: &Hello) {
-    if hello.node < node.id || hello.cluster.0.is_some() {
+    // One name for all nodes may not lead to the caller yet. A caller that is missing from a list only joins.
+    let may_found = hello.node < node.id && node.options.seeds().count() == 1;
+    if may_found || hello.cluster.0.is_some() {
         *node.membership.deferred_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
+}
+
+fn is_deferring(node: &Node) -> bool {
+    let deferred_at = node.membership.deferred_at.lock().unwrap_or_else(PoisonError::into_inner);
+    deferred_at.is_some_and(|at| at.elapsed() < DEFERRAL_TIME)
 }
 
 /// Dials the seeds until one is a member, or this node must found the cluster. It must do that before it answers another handshake.
@@ -57,11 +66,11 @@ pub(crate) async fn find(node: &Node) -> Result<Found, Error> {
         if let Some(member) = round.dial_all(node).await? {
             return Ok(member);
         }
-        if round.makes_founder(node) {
+        if round.makes_founder(node) && began.elapsed() > LISTEN_TIME {
             return Ok(Found::NoCluster);
         }
         let has_other_seeds = round.failure.is_some() || !round.newcomers.is_empty();
-        let awaits_founding = round.has_met_itself && has_other_seeds && node.is_yet_to_join();
+        let awaits_founding = round.has_met_itself && has_other_seeds && node.view().members.nodes.len() == 1;
         let error = round.into_error(node);
         if is_refusal(&error) {
             if refused_since.is_none() {
@@ -164,9 +173,7 @@ impl Round {
     fn makes_founder(&self, node: &Node) -> bool {
         let is_new = node.is_yet_to_join() && node.membership.join.brought_keys_in_one_slot.is_none();
         let have_all_answered = self.failure.is_none() && self.newcomers.len() + 1 >= founding_nodes(node);
-        let deferred_at = *node.membership.deferred_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_first = self.newcomers.iter().all(|other| node.id < *other)
-            && deferred_at.is_none_or(|at| at.elapsed() > DEFERRAL_TIME);
+        let is_first = self.newcomers.iter().all(|other| node.id < *other) && !is_deferring(node);
         is_new && self.has_met_itself && have_all_answered && is_first && self.began.elapsed() < MAX_ROUND_TIME
     }
 
@@ -177,6 +184,11 @@ impl Round {
             (Some(why), _) => why,
             (None, Some(_)) if self.has_met_itself && found < needed => {
                 let why = format!("{seeds} leads to {found} nodes, and a new cluster needs {needed} (--replicas)");
+                Error::Setting("--join".to_owned(), why)
+            }
+            (None, Some(_)) if node.options.seeds().count() > 1 && is_deferring(node) => {
+                let why =
+                    format!("none of {seeds} has a cluster, but a member of one calls this node: add that member");
                 Error::Setting("--join".to_owned(), why)
             }
             (None, Some(address)) => Error::JoinsOthers(address),

@@ -109,7 +109,7 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
                     Found::NoCluster => membership::found_cluster(node)?,
                 }
             }
-            Err(why) if may_start_without_seeds(node, &why) => {
+            Err(why) if !matches!(why, Error::IdInUse(..)) && node.view().members.nodes.len() > 1 => {
                 tracing::warn!("{why}: starting with the members that this node already knows");
             }
             Err(why) => return Err(why),
@@ -117,15 +117,6 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
         () = peers_alive => {}
     }
     Ok(())
-}
-
-fn may_start_without_seeds(node: &Node, why: &Error) -> bool {
-    match why {
-        Error::IdInUse(..) => false,
-        // A single node would be a second cluster beside that of its seeds.
-        Error::Refused(..) => node.view().members.nodes.len() > 1,
-        _ => !node.is_yet_to_join(),
-    }
 }
 
 /// Accepts clients until shutdown, then closes the port.

@@ -39,7 +39,7 @@ fn new_seeds_found_one_cluster_and_none_beside_a_silent_member() {
     assert_eq!(founders(&nodes), 1);
     for node in &nodes {
         node.client().until("DOT.STATUS", |status| status.contains("health\ngood"));
-        assert_eq!(node.client().run("CLUSTER KEYSLOT a"), node.client().run("CLUSTER KEYSLOT b"));
+        assert_eq!(node.client().info("one_slot"), "1");
     }
     assert_eq!(nodes[0].client().run("DOT.WITH STRICT W 3 SET order paid"), "OK");
     drop(nodes);
