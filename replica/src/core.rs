@@ -71,6 +71,7 @@ pub use checkpoint::TableUsage;
 pub use coordinate::{Brief, HedgeCount};
 pub use cross_partition::{CrossCall, CrossJob, CrossJobResult, Crossed};
 pub use eviction::Usage;
+pub use intake::Intake;
 pub use interface::{
     Action, Durability, Event, HintStats, LAST_WORDS_MS, MergeReport, Now, RetryPolicy, Settings, TICK_MS,
 };
@@ -153,8 +154,7 @@ pub struct Core {
     flushed_batch: BatchSeq,
     /// The number of ticks for which something has waited without any flush.
     ticks_without_flush: u64,
-    /// See [`Core::set_has_room`].
-    has_room: bool,
+    intake: Intake,
     /// Whether a transfer has begun to wait for a flush since the shell last asked.
     wants_flush: bool,
     hlc: HybridClock,
@@ -258,7 +258,7 @@ impl Core {
             last_batch: BatchSeq::default(),
             flushed_batch: BatchSeq::default(),
             ticks_without_flush: 0,
-            has_room: true,
+            intake: Intake::All,
             wants_flush: false,
             hlc: HybridClock::new(MAX_DRIFT_MS),
             skew_warned_at_ms: None,

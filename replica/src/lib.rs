@@ -111,7 +111,7 @@ pub use context::{Context, MAX_RUN_EVENTS};
 #[doc(hidden)]
 pub use core::{
     Action, Brief, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
-    HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
+    HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
     Reservation, RetryPolicy, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage, ZoneLag,
 };
 #[doc(hidden)]

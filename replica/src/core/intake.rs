@@ -2,7 +2,7 @@
 
 use crdt::Content;
 
-use crate::core::{Core, TICKS_PER_ROUND};
+use crate::core::{Core, TICKS_PER_ROUND, TurnState};
 use crate::id::{Entry, PartitionId};
 use crate::message::{Change, Page};
 use crate::model::feed;
@@ -10,31 +10,51 @@ use crate::model::feed;
 /// Without room, a partition is pulled in one of this many rounds, since most pages are then dropped.
 const ROUNDS_PER_PULL: u64 = 16;
 
+/// The writes of other nodes that a store can take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Intake {
+    /// Everything.
+    All,
+    /// Removals, and the missed writes that come with larger removals. Causal order lets no removal pass a missed write.
+    Shrinking,
+    /// Only removals.
+    Removals,
+}
+
 fn is_data(entry: &Entry) -> bool {
     !matches!(entry.content, Content::Reset { .. })
 }
 
 impl Core {
-    /// Sets whether the store can take more data from other nodes. If not, the core refuses their writes, except for removals.
-    /// Refusing the requests of clients is up to the shell.
-    pub fn set_has_room(&mut self, has_room: bool) {
-        self.has_room = has_room;
+    /// Sets which writes of other nodes the core stores. Refusing the requests of clients is up to the shell.
+    pub fn set_intake(&mut self, intake: Intake) {
+        self.intake = intake;
+    }
+
+    #[inline]
+    pub(super) fn has_room(&self) -> bool {
+        self.intake == Intake::All
     }
 
     pub(super) fn has_room_for_delta(&self, changes: &[Change], must_be_held: bool) -> bool {
         let adds_data = |change: &Change| {
             change.entry.as_ref().is_some_and(is_data) && !change.place.key().is_some_and(feed::is_hidden)
         };
-        self.has_room || !(must_be_held || changes.iter().any(adds_data))
+        self.has_room() || !(must_be_held || changes.iter().any(adds_data))
     }
 
-    pub(super) fn has_room_for_page(&self, page: &Page) -> bool {
+    pub(super) fn has_room_for_page(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, page: &Page) -> bool {
         let mut cells = page.keys().iter().filter(|key| !feed::is_hidden(&key.key.0)).flat_map(|key| &key.cells);
-        self.has_room || !cells.any(|(_, cell)| cell.live.iter().any(|(_, entry)| is_data(entry)))
+        if self.has_room() || !cells.any(|(_, cell)| cell.live.iter().any(|(_, entry)| is_data(entry))) {
+            return true;
+        }
+        self.intake == Intake::Shrinking
+            && self.transact_or_warn(turn, partition, |local, txn| local.shrinks_by(txn, page)) == Some(true)
     }
 
     pub(super) fn may_pull(&self, partition: PartitionId) -> bool {
         let round = self.tick_count / TICKS_PER_ROUND;
-        self.has_room || (round + u64::from(partition.number())).is_multiple_of(ROUNDS_PER_PULL)
+        self.has_room() || (round + u64::from(partition.number())).is_multiple_of(ROUNDS_PER_PULL)
     }
 }

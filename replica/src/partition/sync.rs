@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::error::StoreError;
 use crate::id::Dot;
-use crate::message::{KeyState, MissingKeys};
+use crate::message::{KeyState, MissingKeys, Page};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
@@ -177,6 +177,33 @@ impl Partition {
         }
         let residual = open.record.residual;
         Ok((KeyState { key: ByteString(key), residual, cells, whole: false, events }, is_all))
+    }
+
+    /// Returns whether a page is clearly smaller than the cells that it would replace.
+    pub(crate) fn shrinks_by(&self, txn: &Txn<'_>, page: &Page) -> Result<bool, StoreError> {
+        let size = |cell: &CellState| if cell.live.is_empty() { 0 } else { key::size_of(cell) as u64 };
+        let added: u64 = page.keys().iter().flat_map(|key| &key.cells).map(|(_, cell)| size(cell)).sum();
+        let needed = added + added / 4;
+        if let Page::Range(range) = page {
+            // A longer stream is stored whole before it is applied, and its size is not known.
+            return Ok(range.after.is_none() && range.upto.is_none() && self.bytes() > Some(needed));
+        }
+        let mut replaced = 0;
+        for key in page.keys() {
+            let open = self.open(txn, &key.key.0)?;
+            let ids = if key.whole {
+                self.cell_ids(txn, &open)?
+            } else {
+                key.cells.iter().map(|(id, _)| id.clone()).collect()
+            };
+            for id in ids {
+                replaced += size(&self.load_cell(txn, &open, id)?.state);
+                if replaced > needed {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Applies an answer: merges the cells, then adds the events to the clock.

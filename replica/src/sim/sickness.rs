@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 
 use crate::sim::network::{Link, Packet};
 use crate::sim::{Boot, Clients, Plan, SimEvent, World, partition};
-use crate::{Answer, Capabilities, Condition, PING_MS, Request, RequestId};
+use crate::{Answer, Capabilities, Condition, Intake, PING_MS, Request, RequestId};
 
 /// The time by which the nodes have met, and the clients begin.
 const WARM_UP_MS: u64 = 3_000;
@@ -162,7 +162,7 @@ impl World<'_> {
         if core.has_handed_over() {
             return self.stop_cleanly(n);
         }
-        core.set_has_room(sickness != Some(Sickness::FullDisk));
+        core.set_intake(if sickness == Some(Sickness::FullDisk) { Intake::Shrinking } else { Intake::All });
         let is_slow = node.unsynced_ms.front().is_some_and(|(_, since_ms)| self.now_ms >= since_ms + SLOW_DISK_MS);
         let condition = match sickness {
             Some(Sickness::FullDisk) => Some(Condition::FullDisk),

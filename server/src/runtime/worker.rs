@@ -22,7 +22,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Core, Event, Failure, Job, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
+    Action, Actor, Answer, Core, Event, Failure, Intake, Job, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
     Request, RequestId, Turn,
 };
 use tokio::sync::oneshot;
@@ -528,7 +528,7 @@ impl WorkerRef {
             let is_busy = worker.is_backlog_full();
             // Peers wait for a node that is briefly behind. One that has stepped aside refuses their deltas, and catches up later.
             let refuses_deltas = (is_busy || is_behind) && worker.can_forward_writes();
-            shard.core.set_has_room(!refuses_deltas);
+            shard.core.set_intake(if refuses_deltas { Intake::Removals } else { worker.node.disk.space.intake() });
             drop(shard);
             if worker.node.awaits_eviction() {
                 worker.node.memory.eviction_needed.notify_one();

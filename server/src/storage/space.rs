@@ -1,6 +1,6 @@
 //! The free space of a data directory, and the reserve that lets a node delete keys and restart on a full disk.
 //!
-//! A file holds the reserve, so that other programs cannot take it. It is removed while the disk counts as full.
+//! A file holds the reserve, so that other programs cannot take it. It shrinks when a write of the node does not fit.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use replica::Intake;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
@@ -22,6 +23,9 @@ const RESTART_BYTES: u64 = 2 << 20;
 /// The log may always grow to this size before a checkpoint.
 const MIN_LOG_BYTES: u64 = 1 << 20;
 const RETRY_TIME: Duration = Duration::from_millis(100);
+/// A write that does not fit gets this much of the reserve at a time, and this long to use it.
+const RELEASE_BYTES: u64 = 512 << 10;
+const RELEASE_TIME: Duration = Duration::from_secs(1);
 
 /// The directories of this process' nodes. An engine is opened by its path alone, and finds its node here.
 static WATCHED: Mutex<Vec<Weak<Space>>> = Mutex::new(Vec::new());
@@ -83,6 +87,10 @@ impl Level {
 pub(crate) struct Space {
     directory: PathBuf,
     level: Mutex<Level>,
+    /// A copy from `level`, which each turn of a worker reads.
+    has_room_for_peers: AtomicBool,
+    /// When a write last took some of the reserve. It is locked while the file changes.
+    released_at: Mutex<Option<Instant>>,
     /// The number of threads that wait for room.
     waiting: AtomicUsize,
     /// Whether a write waits for room. Otherwise it fails: while the records open or close, nothing would make any.
@@ -109,6 +117,8 @@ impl Space {
         Arc::new(Self {
             directory,
             level: Mutex::new(Level { volume: Volume::UNLIMITED, room: Volume::UNLIMITED.free, is_full: false }),
+            has_room_for_peers: AtomicBool::new(true),
+            released_at: Mutex::new(None),
             waiting: AtomicUsize::new(0),
             may_wait: AtomicBool::new(false),
             refuses_data: AtomicBool::new(false),
@@ -120,7 +130,7 @@ impl Space {
     /// Releases the reserve of a locked directory for the node's start. The first measurement takes it again.
     pub(crate) fn open(directory: &Path) -> Arc<Self> {
         let space = Self::new(directory.to_owned());
-        space.hold(0);
+        space.shrink_reserve(0);
         let mut watched = lock(&WATCHED);
         watched.retain(|space| space.strong_count() > 0);
         watched.push(Arc::downgrade(&space));
@@ -131,14 +141,25 @@ impl Space {
         *lock(&self.level)
     }
 
+    /// Returns which writes of other nodes fit.
+    #[inline]
+    pub(crate) fn intake(&self) -> Intake {
+        if self.has_room_for_peers.load(Relaxed) {
+            return Intake::All;
+        }
+        let Level { room, volume, .. } = self.level();
+        if room > volume.reserve / 2 { Intake::Shrinking } else { Intake::Removals }
+    }
+
     pub(crate) fn has_waiting_write(&self) -> bool {
         self.waiting.load(Relaxed) > 0
     }
 
-    /// Measures the disk, and takes or releases the reserve. `engine_needs_room` is [`Engine::needs_room`](super::engine::Engine::needs_room).
+    /// Measures the disk, and fills up the reserve. `engine_needs_room` is [`Engine::needs_room`](super::engine::Engine::needs_room).
     pub(crate) fn measure(&self, log_bytes: u64, engine_needs_room: bool) -> Level {
+        let released_at = lock(&self.released_at);
         let volume = Volume::of(&self.directory);
-        let held = std::fs::metadata(self.directory.join(RESERVE_FILE)).map_or(0, |file| file.len());
+        let held = self.held_bytes();
         // In an engine, a record can take twice its size in the log.
         let mut room = (volume.free + held).saturating_sub(2 * log_bytes);
         // The file system does not report a quota, so a failed write counts more than its figures.
@@ -150,37 +171,53 @@ impl Space {
         let margin = if self.level().is_full { volume.reserve / 8 } else { 0 };
         level.is_full = level.spare() <= margin;
         *lock(&self.level) = level;
+        self.has_room_for_peers.store(level.has_room_for_peers(), Relaxed);
 
-        let wanted = if level.is_full {
-            0
-        } else if room > AMPLE_BYTES {
-            RESTART_BYTES
-        } else {
-            volume.reserve
-        };
-        if wanted != held {
-            self.hold(wanted);
+        let wanted = if room > AMPLE_BYTES { RESTART_BYTES } else { volume.reserve };
+        // A little stays free for the writes that cannot be repeated.
+        let affordable = (volume.free + held).saturating_sub(volume.reserve / 16).min(wanted);
+        let is_lent =
+            released_at.is_some_and(|at| at.elapsed() < RELEASE_TIME) || lock(&self.logged_during_reclaim).is_some();
+        if held > wanted {
+            self.shrink_reserve(wanted);
+        } else if held < affordable && !is_lent {
+            self.grow_reserve(held, affordable);
         }
         level
     }
 
-    /// Gives the reserve's file this size. Where that fails, the node still refuses writes in time, but other programs can take the rest.
-    fn hold(&self, bytes: u64) {
-        let path = self.directory.join(RESERVE_FILE);
-        let _ = std::fs::remove_file(&path);
-        if bytes == 0 {
-            return;
-        }
-        let allocate = |file: File| Ok(rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes)?);
-        if File::create(&path).and_then(allocate).is_err() {
-            let _ = std::fs::remove_file(&path);
+    fn held_bytes(&self) -> u64 {
+        std::fs::metadata(self.directory.join(RESERVE_FILE)).map_or(0, |file| file.len())
+    }
+
+    /// Where this fails, the node still refuses writes in time, but other programs can take the rest.
+    fn grow_reserve(&self, held: u64, bytes: u64) {
+        let file = File::options().write(true).create(true).truncate(false).open(self.directory.join(RESERVE_FILE));
+        if file.is_ok_and(|file| rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes).is_err()) {
+            self.shrink_reserve(held);
         }
     }
 
-    /// Runs the engine's reclaim, during which the log must leave it room.
+    /// Returns whether the file exists, and has this size now.
+    fn shrink_reserve(&self, bytes: u64) -> bool {
+        File::options().write(true).open(self.directory.join(RESERVE_FILE)).and_then(|file| file.set_len(bytes)).is_ok()
+    }
+
+    /// Gives up to this much of the reserve to the node's own writes. Returns false if none is left.
+    fn release(&self, bytes: u64) -> bool {
+        let mut released_at = lock(&self.released_at);
+        *released_at = Some(Instant::now());
+        let held = self.held_bytes();
+        held > 0 && self.shrink_reserve(held.saturating_sub(bytes))
+    }
+
+    /// Runs the engine's reclaim with the whole reserve. The log must leave it room meanwhile.
     pub(crate) fn reclaiming<T>(&self, reclaim: impl FnOnce() -> T) -> T {
         *lock(&self.logged_during_reclaim) = Some(0);
+        self.release(u64::MAX);
         let result = reclaim();
+        // The next measurement takes the reserve back.
+        *lock(&self.released_at) = None;
         *lock(&self.logged_during_reclaim) = None;
         result
     }
@@ -208,12 +245,20 @@ pub(crate) fn retry_while_full<T, E: Display>(path: &Path, mut write: impl FnMut
     if !lacks_space(&result) {
         return result;
     }
-    let is_owner = |space: &Arc<Space>| path.starts_with(&space.directory) && space.may_wait.load(Relaxed);
-    let Some(space) = lock(&WATCHED).iter().filter_map(Weak::upgrade).find(is_owner) else { return result };
+    let is_owner = |space: &Arc<Space>| path.starts_with(&space.directory);
+    let Some(space) = lock(&WATCHED).iter().rev().filter_map(Weak::upgrade).find(is_owner) else { return result };
+    // Another program may be taking all that is freed, so the steps are small.
+    while lacks_space(&result) && space.release(RELEASE_BYTES) {
+        result = write();
+    }
+    if !lacks_space(&result) || !space.may_wait.load(Relaxed) {
+        return result;
+    }
     tracing::warn!("a write to {} waits for free space", path.display());
     space.waiting.fetch_add(1, Relaxed);
     while lacks_space(&result) && space.may_wait.load(Relaxed) {
         std::thread::sleep(RETRY_TIME);
+        space.release(u64::MAX);
         result = write();
     }
     space.waiting.fetch_sub(1, Relaxed);

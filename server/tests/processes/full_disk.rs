@@ -155,12 +155,20 @@ fn node_outlasts_the_loss_of_its_reserve() {
     client.pipeline(&keys.iter().map(|key| vec!["SET", key, "1"]).collect::<Vec<_>>());
     let other = mount.fill("other");
     node.until_logged("is full");
-    client.until("DOT.STATUS", |_| !mount.0.path().join("data/reserve").exists());
+    // The reserve cannot come back under a name that a folder has.
+    let reserve = mount.0.path().join("data/reserve");
+    while std::fs::create_dir(&reserve).is_err() {
+        std::fs::remove_file(&reserve).unwrap();
+    }
+    // The node has no log left to free once it has reclaimed.
+    client.until("DOT.STATUS", |status| {
+        !status.contains("reclaim\nstate\nrunning") && !status.contains("reclaim\nstate\nwaiting\nrounds\n0")
+    });
+    mount.fill("rest");
     std::thread::scope(|scope| {
-        mount.fill("first");
         let deleter = scope.spawn(|| client.pipeline(&keys.iter().map(|key| vec!["DEL", key]).collect::<Vec<_>>()));
         node.until_logged("waits for free space");
-        assert_eq!(node.client().run("PING"), "PONG");
+        assert!(node.client().info("disk_problems").contains("is full"));
         std::fs::remove_file(other).unwrap();
         assert!(deleter.join().unwrap().iter().all(|reply| reply == "1"));
     });
@@ -178,12 +186,16 @@ fn full_node_steps_aside_and_catches_up() {
         node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
     }
     let other = mount.fill("other");
+    for node in [&a, &c] {
+        node.until_logged("the disk of c is full, so other owners coordinate");
+    }
+    c.client().until("DOT.STATUS", |status| status.contains("health\nfair"));
     set_all(&mut a.client(), 0..200);
-    a.until_logged("the disk of c is full, so other owners coordinate");
     assert!(error_of(&dotted(&["status", "--node", &a.address])).contains("the disk of c is full"));
     set_all(&mut c.client(), 200..220);
     assert_stored(&mut c.client(), 0..220);
 
+    assert!(!c.log().contains("waits for free space"), "it has stored the writes of the others");
     std::fs::remove_file(other).unwrap();
     a.until_logged("the disk of c has recovered");
     crate::support::until_synced(&[&a, &b, &c]);

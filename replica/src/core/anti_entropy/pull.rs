@@ -70,7 +70,7 @@ impl Core {
         page: Page,
         needs: &Context,
     ) {
-        if !self.is_replica(partition) || !self.has_room_for_page(&page) {
+        if !self.is_replica(partition) || !self.has_room_for_page(turn, partition, &page) {
             return;
         }
         // This node's later writes must be dated after the values that it receives.

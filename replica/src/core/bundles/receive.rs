@@ -205,7 +205,7 @@ impl Core {
     /// Returns whether the delta that begins with `first` is next in causal order, on a replica where nothing else waits.
     #[inline]
     fn can_apply_at_once(&self, partition: PartitionId, needs: Option<&Context>, first: &Dot) -> bool {
-        if self.jobs.is_busy(partition) || !self.has_room {
+        if self.jobs.is_busy(partition) || !self.has_room() {
             return false;
         }
         let Some(local) = self.partitions.get(partition) else { return false };

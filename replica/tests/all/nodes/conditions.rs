@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use replica::{
-    Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, NodeId, Operation, PING_MS,
+    Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, Intake, NodeId, Operation, PING_MS,
     Request, RequestId, Settings, Write,
 };
 
@@ -206,14 +206,30 @@ fn full_node_stores_no_data_and_catches_up_later() {
     let (mut nodes, mut pingers) = start();
     pingers.declare(0, Some(Condition::FullDisk));
     pingers.publish(&mut nodes, &[0, 1, 2]);
-    nodes.core(0).set_has_room(false);
+    nodes.core(0).set_intake(Intake::Shrinking);
     assert!(matches!(nodes.send(0, set())[..], [(_, Answer::Written(_))]));
     nodes.pass_time(400);
     assert!(nodes.contents(0).cells.is_empty());
 
-    nodes.core(0).set_has_room(true);
+    nodes.core(0).set_intake(Intake::All);
     pingers.declare(0, None);
     pingers.publish(&mut nodes, &[0, 1, 2]);
     nodes.pass_time(30);
     assert_eq!(nodes.contents(0).cells.len(), 1);
+}
+
+#[test]
+fn full_node_takes_a_large_removal_together_with_the_write_that_it_has_missed() {
+    let (mut nodes, mut pingers) = start();
+    nodes.send(0, request("large", Operation::Write(Write::Set(vec![0; 1_000]))));
+    pingers.declare(0, Some(Condition::FullDisk));
+    pingers.publish(&mut nodes, &[0, 1, 2]);
+    nodes.core(0).set_intake(Intake::Removals);
+    nodes.send(1, set());
+    nodes.send(1, request("large", Operation::Write(Write::RemoveKey)));
+    for (intake, key) in [(Intake::Removals, "large"), (Intake::Shrinking, "k")] {
+        nodes.core(0).set_intake(intake);
+        nodes.pass_time(400);
+        assert!(nodes.contents(0).cells.keys().map(|(key, _)| &key[..]).eq([key.as_bytes()]));
+    }
 }

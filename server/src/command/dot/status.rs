@@ -137,7 +137,13 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
         () if node.is_busy() => {
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
         }
-        () if let Some(problems) = disk_problems(&node.view()) => format!("fair: {problems}"),
+        () if let Some(problems) = disk_problems(&node.view()) => {
+            if silent > 0 {
+                format!("fair: {problems}, and {absent}")
+            } else {
+                format!("fair: {problems}")
+            }
+        }
         () if own.without_majority > 0 => {
             format!(
                 "fair: {absent}: this zone serves its local requests, and those that need a majority of all owners fail"

@@ -285,7 +285,6 @@ impl WorkerRef {
         {
             let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
-            core.set_has_room(worker.node.disk.space.level().has_room_for_peers());
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
             disk.limit_memory(core, cache_bytes(&worker.node));

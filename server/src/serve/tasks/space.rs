@@ -93,17 +93,16 @@ impl Contents {
     }
 
     fn has_shrunk_since(&self, before: &Self) -> bool {
-        let has_fewer_bytes = match (before.live_bytes, self.live_bytes) {
-            (Some(before), Some(now)) => now + self.level.volume.reserve / 16 < before,
-            (before, now) => before.is_none() && now.is_some(),
-        };
+        let sizes = before.live_bytes.zip(self.live_bytes);
+        let has_fewer_bytes = sizes.is_some_and(|(before, now)| now + self.level.volume.reserve / 16 < before);
         has_fewer_bytes || self.keys + self.keys / 64 < before.keys
     }
 
-    /// Overwrites leave obsolete records, although the live ones do not change.
-    fn has_filled_since(&self, before: &Self) -> bool {
-        (self.level.is_full && !before.level.is_full)
-            || self.level.room + self.level.volume.reserve / 4 < before.level.room
+    /// Overwrites leave obsolete records, although the live ones do not change. So may removals before the size was known.
+    fn may_have_garbage_since(&self, before: &Self) -> bool {
+        let has_filled_up = self.level.is_full && !before.level.is_full;
+        let has_lost_room = self.level.room + self.level.volume.reserve / 4 < before.level.room;
+        has_filled_up || has_lost_room || (before.live_bytes.is_none() && self.live_bytes.is_some())
     }
 }
 
@@ -111,8 +110,9 @@ impl Contents {
 pub(super) async fn reclaim(task: Task) {
     let node = &task.node;
     let space = &node.disk.space;
-    // As of the last complete round.
-    let mut last: Option<Contents> = None;
+    // As of the last complete round, or of the last time that none was needed.
+    let mut last = Contents::of(node);
+    let mut is_due = true;
     let mut pause = RECLAIM_PAUSE;
     loop {
         sleep(pause).await;
@@ -121,21 +121,23 @@ pub(super) async fn reclaim(task: Task) {
         // redb reuses its free pages, and its compaction holds up reads.
         let is_needed = now.level.is_full || (now.level.is_low() && node.options.engine() == EngineKind::Fjall);
         if !is_needed {
-            last = None;
+            last = now;
+            is_due = true;
             continue;
         }
-        let has_shrunk = last.is_some_and(|last| now.has_shrunk_since(&last));
-        if !has_shrunk && last.is_some_and(|last| !now.has_filled_since(&last)) && !space.has_waiting_write() {
-            continue;
+        let is_urgent = now.has_shrunk_since(&last) || space.has_waiting_write();
+        is_due |= is_urgent || now.may_have_garbage_since(&last);
+        if is_urgent && now.level.is_full {
+            end_snapshots(node);
         }
-        if node.frozen.count() > 0 && !now.level.is_full {
+        if !is_due || node.frozen.count() > 0 {
+            // A later deletion is measured from the most keys.
+            last.keys = last.keys.max(now.keys);
+            last.live_bytes = last.live_bytes.max(now.live_bytes);
             continue;
         }
 
         task.start_round();
-        if now.level.is_full {
-            end_snapshots(node);
-        }
         let has_deletions =
             timeout(CHECKPOINT_WAIT, node.disk.checkpoint_workers()).await.is_ok() && !space.has_waiting_write();
         let began = Instant::now();
@@ -146,9 +148,9 @@ pub(super) async fn reclaim(task: Task) {
         if has_deletions && result == Ok(true) {
             // The next measurement has the freed space.
             sleep(RELAXED_TIME).await;
-            last = Some(Contents { level: space.level(), ..now });
+            last = Contents { level: space.level(), ..now };
+            is_due = false;
         } else {
-            last = None;
             pause = pause.max(began.elapsed());
         }
         task.finish_round(result.err().map(|why| why.to_string()));

@@ -314,7 +314,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a full node pulls data",
         file: "replica/src/core/anti_entropy/pull.rs",
-        guard: "self.has_room_for_page(&page)",
+        guard: "self.has_room_for_page(turn, partition, &page)",
         replacement: "true",
         args: NODES,
     },

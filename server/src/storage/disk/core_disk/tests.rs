@@ -33,6 +33,7 @@ fn start(records: &Arc<Logged>, worker: usize, incarnation: Incarnation) -> (Cor
         thread: Arc::default(),
         checkpoint_requests: Some(Arc::default()),
         log: None,
+        space: crate::storage::space::Space::unlimited(),
         syncs: Arc::default(),
     };
     let mut disk = disk.for_core(worker, Arc::new(|| {}));
