@@ -19,6 +19,7 @@ use crdt::Hlc;
 
 use crate::context::Context;
 use crate::core::clock::MAX_DRIFT_MS;
+use crate::core::coordinate::Task;
 use crate::core::{Action, Core, Now, TICK_MS, TurnState};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
@@ -37,6 +38,8 @@ struct Claim {
     /// `None` until it is sent, and after its grants have lapsed.
     ticket: Option<Ticket>,
     began_ms: u64,
+    /// The shortest timeout of the writes that have waited for it. Each further hop shortens a request's.
+    timeout_ms: u64,
     ask_at_ms: u64,
     grants: BTreeMap<NodeId, Context>,
     /// The claims of other owners that come after this one.
@@ -129,8 +132,16 @@ impl Handovers {
 impl Core {
     /// Returns whether this node may execute a write on a route. If not, it asks for the grants and events that it lacks.
     #[inline]
-    pub(super) fn claim(&mut self, turn: &mut TurnState<'_>, view: &View, route: Route) -> bool {
-        self.handovers.holds(route) || self.continue_claim(turn, view, route)
+    pub(super) fn claim(&mut self, turn: &mut TurnState<'_>, view: &View, task: Task) -> bool {
+        let route = task.route();
+        if self.handovers.holds(route) || self.continue_claim(turn, view, route) {
+            return true;
+        }
+        if let Some(claim) = self.handovers.claims.get_mut(&route) {
+            // A client's own short timeout must not end the claim before healthy owners can answer.
+            claim.timeout_ms = claim.timeout_ms.min(task.timeout_ms.max(self.settings.timeout_ms / 3));
+        }
+        false
     }
 
     fn continue_claim(&mut self, turn: &mut TurnState<'_>, view: &View, route: Route) -> bool {
@@ -143,7 +154,15 @@ impl Core {
             self.handovers.last_number = self.handovers.last_number.saturating_add(1);
             let (grants, later_claims) = Default::default();
             let number = self.handovers.last_number;
-            Claim { number, ticket: None, began_ms: turn.now.mono_ms, ask_at_ms: 0, grants, later_claims }
+            Claim {
+                number,
+                ticket: None,
+                began_ms: turn.now.mono_ms,
+                timeout_ms: self.settings.timeout_ms,
+                ask_at_ms: 0,
+                grants,
+                later_claims,
+            }
         });
         let owners = self.owners_to_ask(view, route);
         if turn.now.mono_ms >= claim.ask_at_ms {
@@ -186,7 +205,7 @@ impl Core {
         node: NodeId,
     ) -> bool {
         // An owner whose worker is stuck must not fail the writes, so the wait ends before they time out.
-        let limit_ms = if view.is_impaired(node) { IMPAIRED_WAIT_MS } else { self.retry_timeout_ms() };
+        let limit_ms = if view.is_impaired(node) { IMPAIRED_WAIT_MS } else { claim.timeout_ms / 4 * 3 };
         if view.is_silent(node) || turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms) {
             return false;
         }

@@ -136,11 +136,14 @@ fn grants_from_before_a_pause_do_not_count() {
 
 #[test]
 fn stuck_owner_fails_no_write() {
-    let mut nodes = Nodes::new(3, Settings::default());
-    nodes.up_undetected(&[0, 1]);
-    nodes.set_clock_skew(0, 1_000);
-    assert!(nodes.send(0, increment()).is_empty());
-    assert_distinct_numbers(&nodes.answers_to(|nodes| nodes.pass_time(30)), 1);
+    // The second is what a request has left after three hops.
+    for timeout_ms in [None, Some(1_125)] {
+        let mut nodes = Nodes::new(3, Settings::default());
+        nodes.up_undetected(&[0, 1]);
+        nodes.set_clock_skew(0, 1_000);
+        assert!(nodes.send(0, Request { timeout_ms, ..increment() }).is_empty());
+        assert_distinct_numbers(&nodes.answers_to(|nodes| nodes.pass_time(30)), 1);
+    }
 }
 
 #[test]

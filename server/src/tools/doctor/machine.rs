@@ -68,7 +68,7 @@ fn check_free_space(name: &str, directory: &Path, findings: &mut Findings) {
     let is_below = |(least, bytes): (f64, u64)| share < least && free < bytes.saturating_mul(4) || free < bytes;
     if is_below(SPACE_FAIL) {
         findings.fail(format!(
-            "{text}: a node stops when its disk is full; free some space, or move its partitions (dotted leave {name})"
+            "{text}: a node refuses writes when its disk is full; free some space, or move its partitions (dotted leave {name})"
         ));
     } else if is_below(SPACE_WARN) {
         findings.warn(format!("{text}: free some space before the disk fills up"));

@@ -20,7 +20,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a write needs no claim",
         file: START,
-        guard: "!self.claim(turn, view, task.route())",
+        guard: "!self.claim(turn, view, task)",
         replacement: "false",
         args: NODES,
     },

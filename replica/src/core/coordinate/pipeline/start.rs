@@ -173,7 +173,7 @@ impl Core {
         if has_reads_in_flight || (is_write && self.awaits_ping(view, task.origin, &next.request)) {
             return Decision::Wait;
         }
-        if is_write && !self.claim(turn, view, task.route()) {
+        if is_write && !self.claim(turn, view, task) {
             return Decision::Wait;
         }
         if task.is_in_term {
