@@ -297,7 +297,9 @@ impl World<'_> {
                 | Message::ForwardAgain(_, request, _),
             ) if clears(request) => {
                 let until_ms = &mut self.nodes[n].forwarded_clear_until_ms;
-                *until_ms = (self.now_ms + request.timeout_ms.map_or(0, u64::from)).max(*until_ms);
+                // A request expires only at a tick.
+                let timeout_ms = request.timeout_ms.map_or(Settings::default().timeout_ms, u64::from);
+                *until_ms = (self.now_ms + timeout_ms + TICK_MS).max(*until_ms);
                 true
             }
             Event::Peer(_, Message::FetchedState(_, _, state, _)) => {
