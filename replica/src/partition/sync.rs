@@ -87,7 +87,9 @@ impl Partition {
             is_all &= count == state.events.len();
             let mut undelivered: Context = state.events.drain(count..).map(|(dot, _)| dot).collect();
             undelivered.union(&later);
-            state.residual.union(&undelivered);
+            // A stream sends residuals ahead of their cells, so a live dot in one would count as removed at its receiver.
+            let live: Context = state.cells.iter().flat_map(|(_, cell)| cell.live.dots().copied()).collect();
+            state.residual.union(&undelivered.minus(&live));
             bytes += cell_bytes + size_of_events(&state.events);
             keys.push(state);
             if !is_all {
