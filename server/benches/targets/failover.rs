@@ -96,7 +96,8 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         }
         let ours = on_dotted(&directory.join(event), |(server, ..)| fail(server));
         let peer = on_sentinel(&directory.join(event), fail);
-        let (our_ms, peer_ms) = (ours.p999_ms(), peer.p999_ms());
+        let our_ms = ours.p999_ms();
+        let peer_ms = peer.p999_ms();
         println!("{name}-p99.9-ms\t{our_ms}\t{peer_ms}");
         println!("{name}-errors\t{}\t{}", errors(&ours.samples), errors(&peer.samples));
         println!("{name}-lost-writes\t{}\t{}", ours.lost_writes, peer.lost_writes);
@@ -114,7 +115,8 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
 }
 
 fn print_against_target(name: &str, outcome: &Outcome) {
-    let (ms, failures) = (outcome.p999_ms(), errors(&outcome.samples) + outcome.lost_writes);
+    let ms = outcome.p999_ms();
+    let failures = errors(&outcome.samples) + outcome.lost_writes;
     let is_met = ms <= TARGET_MS && failures == 0;
     println!("{name}-p99.9-ms\t{ms}, {failures} failures\ttarget <= {TARGET_MS}, 0\t{}", verdict(is_met));
 }

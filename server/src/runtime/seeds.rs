@@ -179,7 +179,8 @@ impl Round {
 
     fn into_error(self, node: &Node) -> Error {
         let seeds = node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(",");
-        let (found, needed) = (self.newcomers.len() + 1, founding_nodes(node));
+        let found = self.newcomers.len() + 1;
+        let needed = founding_nodes(node);
         match (self.failure, self.newcomer_address) {
             (Some(why), _) => why,
             (None, Some(_)) if self.has_met_itself && found < needed => {

@@ -127,7 +127,8 @@ fn reserve_allows_a_restart_and_deletions_that_bring_space_back() {
 fn snapshots_and_saves_end_before_the_disk_is_full() {
     let mount = Mount::new();
     let node = mount.serve(&[]);
-    let (mut client, mut reader) = (node.client(), node.client());
+    let mut client = node.client();
+    let mut reader = node.client();
     set_all(&mut client, 0..10);
     reader.run("DOT.SNAPSHOT OPEN");
     let mut count = 10;
@@ -178,7 +179,8 @@ fn node_outlasts_the_loss_of_its_reserve() {
 #[test]
 #[ignore = "needs the right to mount a tmpfs"]
 fn full_node_steps_aside_and_catches_up() {
-    let (data, mount) = (tempfile::tempdir().unwrap(), Mount::new());
+    let data = tempfile::tempdir().unwrap();
+    let mount = Mount::new();
     let a = Process::serve(&data.path().join("a"), &[]);
     let b = Process::serve(&data.path().join("b"), &["--join", &a.peer_address()]);
     let c = mount.serve(&["--name", "c", "--join", &a.peer_address()]);

@@ -110,7 +110,7 @@ impl Contents {
 pub(super) async fn reclaim(task: Task) {
     let node = &task.node;
     let space = &node.disk.space;
-    // As of the last complete round, or of the last time that none was needed.
+    // The baseline from which deletions and lost room are measured.
     let mut last = Contents::of(node);
     let mut is_due = true;
     let mut pause = RECLAIM_PAUSE;

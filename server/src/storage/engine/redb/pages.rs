@@ -91,7 +91,7 @@ impl StorageBackend for Pages {
             let mut checksums = self.checksums();
             let written = self.file.write(offset, data);
             for (checksum, page) in touched_pages(&mut checksums, offset, data) {
-                *checksum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
+                *checksum = if written.is_ok() { page.map(crc32fast::hash) } else { None };
             }
             written
         })
