@@ -160,6 +160,7 @@ pub struct Core {
     hlc: HybridClock,
     /// Time of the last warning that another node's clock is too far ahead.
     skew_warned_at_ms: Option<u64>,
+    clock_leads: clock::ClockLeads,
     tick_count: u64,
     /// Partitions that get an extra anti-entropy round at the next tick, because their replicas or liveness changed.
     partitions_to_sync: BTreeSet<PartitionId>,
@@ -262,6 +263,7 @@ impl Core {
             wants_flush: false,
             hlc: HybridClock::new(MAX_DRIFT_MS),
             skew_warned_at_ms: None,
+            clock_leads: Default::default(),
             tick_count: 0,
             partitions_to_sync: BTreeSet::new(),
             partitions_to_bootstrap: BTreeSet::new(),
@@ -379,8 +381,8 @@ impl Core {
     #[inline]
     fn note_time(&mut self, now: Now) {
         let gap_ms = now.mono_ms.saturating_sub(self.last_event_ms);
-        // The monotonic clock of a suspended machine stands still.
-        let wall_gap_ms = now.wall_ms.saturating_sub(self.last_event_wall_ms);
+        // The monotonic clock of a suspended machine stands still. After a step back, the claims compare the clocks again.
+        let wall_gap_ms = now.wall_ms.abs_diff(self.last_event_wall_ms);
         if gap_ms.max(wall_gap_ms) > SHORT_PAUSE_MS {
             self.handovers.lapse_after_pause(gap_ms);
         }

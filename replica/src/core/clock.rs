@@ -1,9 +1,12 @@
 //! The hybrid logical clock: dates writes, and follows the clocks of other nodes.
 
+use std::collections::BTreeMap;
+
 use causal::{FarFuture, Hlc, HybridClock};
 
 use crate::core::{Action, Core, Now, TurnState};
 use crate::id::NodeId;
+use crate::layout::View;
 use crate::partition::WriteEnv;
 
 /// Clock readings further ahead than this are not followed.
@@ -12,14 +15,51 @@ pub(super) const MAX_DRIFT_MS: u64 = 60_000;
 /// The shortest interval between two warnings about such readings.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
+/// How far the wall clocks of the other owners are ahead, as their claims and grants have shown.
+///
+/// A cancellation removes only entries that are older than its retry. So both sides of a silence date their writes by the
+/// fastest clock.
+#[derive(Debug, Default)]
+pub(super) struct ClockLeads {
+    by_node_ms: BTreeMap<NodeId, u64>,
+    /// The time that is added to this node's wall clock. It is zero while all those owners answer.
+    applied_ms: u64,
+}
+
+impl ClockLeads {
+    pub(super) fn note(&mut self, node: NodeId, lead_ms: u64) {
+        let known_ms = self.by_node_ms.entry(node).or_default();
+        // A message that was delayed shows too little, so the estimate falls slowly.
+        *known_ms = if lead_ms < MAX_DRIFT_MS { lead_ms.max(*known_ms - known_ms.div_ceil(16)) } else { 0 };
+    }
+
+    fn max_ms(&self) -> u64 {
+        self.by_node_ms.values().max().copied().unwrap_or(0)
+    }
+
+    pub(super) fn follow(&mut self, view: &View) {
+        if self.applied_ms > 0 {
+            self.by_node_ms.retain(|node, _| view.members.current().any(|(member, _)| member == node));
+        }
+        let has_lost_owner = self.by_node_ms.keys().any(|node| !view.alive.contains(node) || view.is_overdue(*node));
+        self.applied_ms = if has_lost_owner { self.max_ms() } else { 0 };
+    }
+}
+
 impl Core {
+    /// Dates the next write after all that the other owners have written until now, as far as their clocks are known.
+    pub(super) fn advance_past_owner_clocks(&mut self, now: Now) {
+        self.observe_hlc(Hlc::default().next(now.wall_ms + self.clock_leads.max_ms() + 1), now.wall_ms);
+    }
+
     /// Returns the timestamps for a write made now.
     pub(super) fn env(&mut self, now: Now) -> WriteEnv {
         if self.hlc.last().millis() > now.wall_ms + MAX_DRIFT_MS {
             // The wall clock was set back. Reset, so that new writes are not dated in the future.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
-        WriteEnv { timestamp: self.hlc.tick(now.wall_ms), ..self.read_env(now.wall_ms) }
+        let timestamp = self.hlc.tick(now.wall_ms + self.clock_leads.applied_ms);
+        WriteEnv { timestamp, ..self.read_env(now.wall_ms) }
     }
 
     /// As [`Core::env`], for a call that writes nothing. Its time may be another node's, so it leaves this node's clock as it is.

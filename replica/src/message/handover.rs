@@ -29,12 +29,14 @@ pub(crate) enum Handover {
     AskDurable { ticket: Ticket, clock: Context },
     /// Reports that they are durable at the sender.
     Durable(Ticket),
+    /// Tells a silent node that this forwarded write is retried elsewhere.
+    Abandon(Ticket),
 }
 
 impl HandoverMessage {
     /// Returns whether it only ends a request, and so need not wait for a job.
     pub(crate) fn is_answer(&self) -> bool {
-        matches!(self.0, Handover::Unflushed { .. } | Handover::Durable(_))
+        matches!(self.0, Handover::Unflushed { .. } | Handover::Durable(_) | Handover::Abandon(_))
     }
 }
 

@@ -60,6 +60,12 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether a call touches only the key of its request. If so, it prevents no retry of a request on another key.
+    fn has_one_key(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
     /// Returns whether a call is idempotent. If so, it may be retried when the node that it was forwarded to fails
     /// ([`Settings::repeats_writes`](crate::Settings::repeats_writes)).
     fn may_be_repeated(&self, call: &[u8]) -> bool {

@@ -82,6 +82,10 @@ impl Procedures for Commands {
         command.is_some_and(|it| matches!(it.group, "bitmap" | "hash" | "list" | "set" | "sorted-set" | "string"))
     }
 
+    fn has_one_key(&self, call: &[u8]) -> bool {
+        call::command_name(call).and_then(find).is_some_and(|command| command.keys == ONE_KEY)
+    }
+
     fn may_be_repeated(&self, call: &[u8]) -> bool {
         Call::decode_inner(call).is_some_and(|call| call.is_idempotent())
     }

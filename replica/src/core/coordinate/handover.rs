@@ -9,18 +9,16 @@
 //! mutual exclusion (1981).
 //!
 //! A claim does not wait for a silent or unreachable owner. That one claims again when it notices that it was paused, or hears
-//! that it was bypassed.
+//! that it was bypassed. A grant is a short lease: an owner that has just got one is waited for, even if it looks silent.
 
 mod leave;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt::Hlc;
-
+use crate::cluster::pings::SILENT_MS;
 use crate::context::Context;
-use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::Task;
-use crate::core::{Action, Core, Now, TICK_MS, TurnState};
+use crate::core::{Action, Core, TICK_MS, TurnState};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::handover::Handover;
@@ -46,6 +44,13 @@ struct Claim {
     later_claims: BTreeMap<NodeId, Ticket>,
 }
 
+/// The latest grant that this node has given on a route.
+#[derive(Debug)]
+struct Lease {
+    ticket: Ticket,
+    until_ms: u64,
+}
+
 #[derive(Debug)]
 pub(in crate::core) struct Handovers {
     /// Whether all nodes have [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS).
@@ -58,8 +63,7 @@ pub(in crate::core) struct Handovers {
     last_number: u64,
     /// The claims to grant once this node's current writes have run.
     due_grants: Vec<(Route, NodeId, Ticket)>,
-    /// How far the wall clock of each other owner is ahead.
-    clock_leads_ms: BTreeMap<NodeId, u64>,
+    leases: BTreeMap<(Route, NodeId), Lease>,
     /// While this node leaves: the members that may still need it for a partition.
     needed_by: Option<BTreeSet<(PartitionId, NodeId)>>,
 }
@@ -73,7 +77,7 @@ impl Default for Handovers {
             claims: BTreeMap::new(),
             last_number: 0,
             due_grants: Vec::new(),
-            clock_leads_ms: BTreeMap::new(),
+            leases: BTreeMap::new(),
             needed_by: None,
         }
     }
@@ -174,7 +178,7 @@ impl Core {
                 turn.out.push(send(*node, route.partition, body));
             }
         }
-        if owners.iter().any(|node| self.awaits_owner(turn, view, route.partition, &claim, *node)) {
+        if owners.iter().any(|node| self.awaits_owner(turn, view, route, &claim, *node)) {
             self.handovers.claims.insert(route, claim);
             return false;
         }
@@ -200,13 +204,26 @@ impl Core {
         &mut self,
         turn: &mut TurnState<'_>,
         view: &View,
-        partition: PartitionId,
+        route: Route,
         claim: &Claim,
         node: NodeId,
     ) -> bool {
+        let partition = route.partition;
+        // An owner that resumes just as it is taken for silent executes its old requests. Their retries must follow them.
+        let has_lease = self.handovers.leases.get(&(route, node)).is_some_and(|it| turn.now.mono_ms < it.until_ms);
+        if view.is_silent(node) && !has_lease {
+            return false;
+        }
+        // The grant follows that owner's abandoned requests in this node's backlog. They could run until they time out.
+        let timeout_ms = self.settings.timeout_ms.saturating_add(TICK_MS);
+        let was_bypassed =
+            self.handovers.bypassed_at_ms.is_some_and(|ms| turn.now.mono_ms.saturating_sub(ms) < timeout_ms);
+        if was_bypassed && !claim.grants.contains_key(&node) && !view.is_impaired(node) {
+            return true;
+        }
         // An owner whose worker is stuck must not fail the writes, so the wait ends before they time out.
         let limit_ms = if view.is_impaired(node) { IMPAIRED_WAIT_MS } else { claim.timeout_ms / 4 * 3 };
-        if view.is_silent(node) || turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms) {
+        if turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms) {
             return false;
         }
         let (Some(clock), Some(local)) = (claim.grants.get(&node), self.partitions.get(partition)) else { return true };
@@ -238,6 +255,7 @@ impl Core {
             self.continue_claim(turn, view, route);
         }
         self.ask_to_leave(turn, view);
+        self.clock_leads.follow(view);
     }
 
     pub(in crate::core) fn on_handover(
@@ -248,7 +266,7 @@ impl Core {
         HandoverMessage(body): HandoverMessage,
     ) {
         if let Handover::Claim { wall_ms, .. } | Handover::Grant { wall_ms, .. } = body {
-            self.note_clock_lead(from, wall_ms.saturating_sub(turn.now.wall_ms));
+            self.clock_leads.note(from, wall_ms.saturating_sub(turn.now.wall_ms));
         }
         match body {
             Handover::Claim { is_in_zone, ticket, number, .. } => {
@@ -260,6 +278,7 @@ impl Core {
             Handover::Leave => self.on_leave(turn, from, partition),
             Handover::MayLeave => self.on_may_leave(from, partition),
             Handover::Cancel(attempt) => self.cancel_attempt(turn, partition, attempt),
+            Handover::Abandon(ticket) => self.on_abandoned(turn.now.mono_ms, from, ticket),
             Handover::Unflushed { ticket, answer, clock } => self.on_unflushed(turn, from, ticket, *answer, clock),
             Handover::AskDurable { ticket, clock } => self.on_ask_durable(turn, from, partition, ticket, &clock),
             Handover::Durable(ticket) => self.on_durable(turn, ticket),
@@ -295,6 +314,10 @@ impl Core {
             }
             return;
         }
+        // An owner that hears nothing repeats its claim, which must not renew the lease.
+        if self.handovers.leases.get(&(route, to)).is_none_or(|lease| lease.ticket != ticket) {
+            self.handovers.leases.insert((route, to), Lease { ticket, until_ms: turn.now.mono_ms + SILENT_MS });
+        }
         // The deltas go first, so that the claimant need not pull.
         self.bundles.send_before(route.partition, turn.out);
         let body = Handover::Grant { is_in_zone, ticket, clock, wall_ms: turn.now.wall_ms };
@@ -316,17 +339,5 @@ impl Core {
         for (route, node, ticket) in std::mem::take(&mut self.handovers.due_grants) {
             self.grant(turn, node, route, ticket);
         }
-    }
-
-    fn note_clock_lead(&mut self, node: NodeId, lead_ms: u64) {
-        let known_ms = self.handovers.clock_leads_ms.entry(node).or_default();
-        // A message that was delayed shows too little, so the estimate falls slowly.
-        *known_ms = if lead_ms < MAX_DRIFT_MS { lead_ms.max(*known_ms - *known_ms / 64) } else { 0 };
-    }
-
-    /// Dates the next write after all that the other owners have written until now, as far as their clocks are known.
-    pub(super) fn advance_past_owner_clocks(&mut self, now: Now) {
-        let lead_ms = self.handovers.clock_leads_ms.values().max().copied().unwrap_or(0);
-        self.observe_hlc(Hlc::default().next(now.wall_ms + lead_ms + 1), now.wall_ms);
     }
 }

@@ -21,6 +21,7 @@ use crate::digest::hash_of;
 use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Operation, Request, Write};
+use crate::partition::procedure::Procedures;
 use crate::quorum::Locality;
 
 /// After reads with results of this size, an event ends, so that the shell can deliver or drop them.
@@ -101,9 +102,12 @@ impl Pipeline {
 
 /// Returns the hash of a write's key, unless it may change others too.
 #[inline]
-pub(super) fn only_key_of(request: &Request) -> Option<u64> {
+pub(super) fn only_key_of(request: &Request, procedures: &dyn Procedures) -> Option<u64> {
     let Operation::Write(write) = &request.operation else { return None };
-    let has_one_key = !matches!(write, Write::Call(_)) && !write.clears();
+    let has_one_key = match write {
+        Write::Call(call) => procedures.has_one_key(&call.0),
+        _ => !write.clears(),
+    };
     if has_one_key { Some(hash_of(&request.key)) } else { None }
 }
 

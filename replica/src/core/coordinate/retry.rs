@@ -98,7 +98,7 @@ impl Core {
     pub(super) fn retry_or_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
         let PendingRequest { origin, deadline_ms, partition, .. } = pending;
         self.pipelines.wake(partition);
-        let Some(request) = self.take_for_retry(ticket, &mut pending) else {
+        let Some(request) = self.take_for_retry(turn, ticket, &mut pending) else {
             return self.give_up(turn, ticket, pending);
         };
         let mut request = with_time_left(turn, *request, deadline_ms);
@@ -110,7 +110,12 @@ impl Core {
     }
 
     /// Returns a forwarded request if it may be sent again, and adds this attempt to its history.
-    fn take_for_retry(&mut self, ticket: Ticket, pending: &mut PendingRequest) -> Option<Box<Request>> {
+    fn take_for_retry(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        ticket: Ticket,
+        pending: &mut PendingRequest,
+    ) -> Option<Box<Request>> {
         let Awaited::Forwarded { to, read, write, unflushed, .. } = &mut pending.awaited else { return None };
         if let Some(request) = read {
             if self.is_overtaken(ticket, request) {
@@ -127,7 +132,7 @@ impl Core {
             return None;
         }
         let attempt = Attempt { sender: self.me.node, ticket, receiver: *to };
-        self.attempts.history_mut(pending.origin).abandoned.push(attempt);
+        self.abandon(turn, pending.origin, pending.partition, attempt);
         Some(request)
     }
 

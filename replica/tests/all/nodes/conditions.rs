@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use replica::{
-    Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, Intake, NodeId, Operation, PING_MS,
-    Request, RequestId, Settings, Write,
+    Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, Intake, Message, NodeId, Operation,
+    PING_MS, Request, RequestId, Settings, Write,
 };
 
 use super::support::{Nodes, request};
@@ -179,6 +179,70 @@ fn owner_that_may_be_cut_off_executes_nothing_until_it_has_caught_up() {
         });
         assert!(matches!(answers[..], [(_, Answer::Failed(_))]), "the key has a text: {answers:?}");
     }
+}
+
+/// Has the first owner resume from a pause with a forwarded write. Returns its claims.
+fn resume_with_old_write(nodes: &mut Nodes) -> Vec<(NodeId, Message)> {
+    let (_, forwarded) = nodes.handle(2, Event::Client(RequestId(7), set())).remove(0);
+    nodes.set_clock_skew(0, 700);
+    nodes.handle(0, Event::Peer(nodes.id(2), forwarded))
+}
+
+fn assert_key_stays_deleted(nodes: &mut Nodes, pingers: &mut Pingers) {
+    nodes.lose(|_, _, _| false);
+    pingers.is_cut = |_, _| false;
+    pingers.run(200);
+    pingers.publish(nodes, &[0, 1, 2]);
+    nodes.pass_time(40);
+    assert!((0..3).all(|at| nodes.contents(at).cells.is_empty()));
+}
+
+#[test]
+fn owner_that_resumes_as_it_is_taken_for_silent_revives_no_key() {
+    let (mut nodes, mut pingers) = start();
+    let mut grants = Vec::new();
+    for (to, claim) in resume_with_old_write(&mut nodes) {
+        let at = if to == nodes.id(1) { 1 } else { 2 };
+        grants.push((at, nodes.handle(at, Event::Peer(nodes.id(0), claim))));
+    }
+    pingers.cut_off_first(700);
+    nodes.lose(|_, to, _| to == 0);
+    pingers.publish(&mut nodes, &[1, 2]);
+    nodes.send(2, request("k", Operation::Write(Write::RemoveKey)));
+    nodes.sleep(10);
+    nodes.lose(|_, _, _| false);
+    for (at, messages) in grants {
+        nodes.deliver(at, messages);
+    }
+    assert_key_stays_deleted(&mut nodes, &mut pingers);
+}
+
+#[test]
+fn owner_that_cannot_catch_up_in_time_revives_no_key() {
+    let (mut nodes, mut pingers) = start();
+    let claims = resume_with_old_write(&mut nodes);
+    pingers.cut_off_first(700);
+    nodes.lose(|from, to, message| from == 0 || (to == 0 && !matches!(message, Message::Handover(..))));
+    pingers.publish(&mut nodes, &[1, 2]);
+    nodes.send(2, request("k", Operation::Write(Write::RemoveKey)));
+    nodes.deliver(0, claims);
+    nodes.pass_time(18);
+    assert_key_stays_deleted(&mut nodes, &mut pingers);
+}
+
+#[test]
+fn bypassed_owner_with_a_long_backlog_revives_no_key() {
+    let (mut nodes, mut pingers) = start();
+    let _unanswered = resume_with_old_write(&mut nodes);
+    pingers.cut_off_first(700);
+    nodes.lose(|from, to, _| from == 0 || to == 0);
+    pingers.publish(&mut nodes, &[1, 2]);
+    nodes.send(2, request("k", Operation::Write(Write::RemoveKey)));
+    pingers.is_cut = |_, _| false;
+    pingers.run(200);
+    pingers.publish(&mut nodes, &[0]);
+    nodes.pass_time(30);
+    assert_key_stays_deleted(&mut nodes, &mut pingers);
 }
 
 #[test]

@@ -33,16 +33,22 @@ fn first_attempt_revives_no_key_whenever_it_runs() {
 #[test]
 fn cancellation_spares_the_same_value_that_a_client_of_the_lost_node_writes_later() {
     let add = || write(Write::Add(vec!["member".into()]));
-    let mut nodes = Nodes::new(3, Settings::default());
-    let _lost = nodes.handle(2, Event::Client(RequestId(7), add()));
-    nodes.up(&[1, 2]);
-    nodes.send(2, write(Write::RemoveKey));
-    nodes.pass_time(1);
-    nodes.up(&[0]);
-    assert!(matches!(nodes.send(0, add())[..], [(_, Answer::Written(_))]));
-    nodes.up(&[0, 1, 2]);
-    nodes.pass_time(30);
-    assert!((0..3).all(|at| nodes.contents(at).cells.keys().map(|(key, _)| &key[..]).eq([b"k"])));
+    for skew_ms in [0, 5_000] {
+        let mut nodes = Nodes::new(3, Settings::default());
+        (0..3).for_each(|at| nodes.set_clock_skew(at, skew_ms));
+        nodes.pass_time(20);
+        nodes.set_clock_skew(0, 0);
+        nodes.pass_time(20);
+        let _lost = nodes.handle(2, Event::Client(RequestId(7), add()));
+        nodes.up(&[1, 2]);
+        nodes.send(2, write(Write::RemoveKey));
+        nodes.pass_time(1);
+        nodes.up(&[0]);
+        assert!(matches!(nodes.send(0, add())[..], [(_, Answer::Written(_))]));
+        nodes.up(&[0, 1, 2]);
+        nodes.pass_time(30);
+        assert!((0..3).all(|at| nodes.contents(at).cells.keys().map(|(key, _)| &key[..]).eq([b"k"])));
+    }
 }
 
 fn set(value: &str) -> Request {

@@ -74,6 +74,28 @@ pub(super) const RULES: &[Mutant] = &[
         args: NODES,
     },
     Mutant {
+        name: "a bypassed owner gives up on a grant",
+        file: CLAIMS,
+        guard: "!view.is_impaired(node)",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant { name: "a grant is no lease", file: CLAIMS, guard: "!has_lease", replacement: "true", args: NODES },
+    Mutant {
+        name: "an owner executes an abandoned attempt",
+        file: CLAIMS,
+        guard: "self.on_abandoned(turn.now.mono_ms, from, ticket)",
+        replacement: "drop(ticket)",
+        args: NODES,
+    },
+    Mutant {
+        name: "an owner that is cut off dates writes by its own clock",
+        file: CLAIMS,
+        guard: "self.clock_leads.follow(view);",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
         name: "a claim waits for a silent owner",
         file: CLAIMS,
         guard: "view.is_silent(node)",

@@ -263,7 +263,8 @@ impl Core {
         } else if matches!(request.operation, Operation::Write(_)) {
             let first_event = pipeline.destination.and_then(|to| self.next_event_of(to, request.partition));
             let ticket = Ticket(last_ticket.0 + 1);
-            pipeline.later_writes.push(LaterWrite { ticket, first_event, key_hash: only_key_of(&request) });
+            let key_hash = only_key_of(&request, self.procedures.as_ref());
+            pipeline.later_writes.push(LaterWrite { ticket, first_event, key_hash });
         }
 
         match decision {

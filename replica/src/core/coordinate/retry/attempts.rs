@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::core::coordinate::handover::send;
 use crate::core::{Action, Core, Origin, TurnState};
-use crate::id::PartitionId;
+use crate::id::{NodeId, PartitionId};
 use crate::message::handover::{Attempt, Handover};
-use crate::message::{Change, History};
+use crate::message::{Change, History, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::Route;
 
@@ -92,6 +92,25 @@ impl Core {
             }
             _ => history,
         }
+    }
+
+    /// Records that the attempt of a write is given up for a retry.
+    pub(super) fn abandon(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        origin: Origin,
+        partition: PartitionId,
+        attempt: Attempt,
+    ) {
+        self.attempts.history_mut(origin).abandoned.push(attempt);
+        // Its claim may end before it has pulled the cancellation.
+        if self.handovers.is_enabled && self.view.as_ref().is_some_and(|view| view.is_silent(attempt.receiver)) {
+            turn.out.push(send(attempt.receiver, partition, Handover::Abandon(attempt.ticket)));
+        }
+    }
+
+    pub(in crate::core::coordinate) fn on_abandoned(&mut self, now_ms: u64, sender: NodeId, ticket: Ticket) {
+        self.attempts.cancelled.insert(Attempt { sender, ticket, receiver: self.me.node }, now_ms + CANCELLED_MS);
     }
 
     #[inline]

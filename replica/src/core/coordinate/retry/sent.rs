@@ -37,7 +37,8 @@ impl Core {
     #[inline]
     pub(in crate::core::coordinate) fn record_sent(&mut self, origin: Origin, ticket: Ticket, write: &Request) {
         let source = self.pipelines.source_of(origin);
-        let sent = SentWrite { ticket, source, key_hash: only_key_of(write), is_overtaken: false };
+        let key_hash = only_key_of(write, self.procedures.as_ref());
+        let sent = SentWrite { ticket, source, key_hash, is_overtaken: false };
         self.sent_writes.0[usize::from(write.partition.number())].push_back(sent);
     }
 
