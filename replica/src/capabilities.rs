@@ -112,8 +112,10 @@ impl Capabilities {
     pub const READ_BARRIERS: Self = Self(1_099_511_627_776);
     /// Answers pings, claims a partition before it coordinates, and cancels the first attempt of a retried write.
     pub const HANDOVERS: Self = Self(2_199_023_255_552);
+    /// Its application shows, resolves and counts the conflicts of every type.
+    pub const CONFLICTS: Self = Self(4_398_046_511_104);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::HANDOVERS.with_earlier();
+    pub const OURS: Self = Self::CONFLICTS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

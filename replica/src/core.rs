@@ -5,6 +5,7 @@ mod anti_entropy;
 mod bundles;
 mod checkpoint;
 mod clock;
+mod conflict_index;
 mod coordinate;
 mod cross_partition;
 mod durability;
@@ -503,6 +504,7 @@ impl Core {
         due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
         for partition in due {
             self.sync_partition(turn, partition);
+            self.prune_conflict_index(turn, partition);
         }
         self.watch_waiting(turn);
         self.expire_requests(turn);

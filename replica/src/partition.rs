@@ -16,6 +16,7 @@ mod cancellation;
 mod cargo;
 mod cells;
 mod clear;
+mod conflict_index;
 mod cursor;
 mod damaged;
 mod eviction;

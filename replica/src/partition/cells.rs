@@ -8,6 +8,7 @@ use crate::model::namespace::Namespace;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
+use crate::partition::conflict_index::{is_candidate, may_have_siblings};
 use crate::partition::cursor::{CellCursor, Listed, RecordCursor};
 use crate::partition::expiry::{Ttls, field_due_ms};
 use crate::partition::large_value::LargeValue;
@@ -23,6 +24,8 @@ pub(super) struct KeyChange<'k> {
     pub(super) key: (&'k [u8], u64),
     pub(super) path: &'k [u8],
     pub(super) has_ttl: bool,
+    /// Whether it has several types, or a document.
+    pub(super) may_conflict: bool,
     pub(super) is_present: (bool, bool),
     pub(super) digests: (u64, u64),
     pub(super) growth: Growth,
@@ -136,6 +139,7 @@ impl Partition {
                 key: open.hashed(),
                 path: &path,
                 has_ttl: open.record.has_ttl,
+                may_conflict: is_candidate(&open.record),
                 is_present: (open.was_present, open.record.is_present()),
                 digests: (open.old_digest, open.record.digest),
                 growth,
@@ -157,6 +161,9 @@ impl Partition {
         if was_present != is_present {
             self.meta.count_key(namespace, is_present);
             txn.log_counts(self.id, self.meta.live_keys, &self.meta.keys_by_namespace.0);
+        }
+        if change.may_conflict {
+            self.caches.conflicts.get_mut().add(key);
         }
         self.caches.expired_keys.get_mut().note_change(change.key, change.has_ttl);
         self.checksums.update_key(change.path, (hash, namespace), change.digests, change.is_present, change.growth);
@@ -257,6 +264,9 @@ impl Partition {
             self.index_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
         self.checksums.cell_summary.add(open.key_hash, &cell.state.live, &self.meta.clock);
+        if may_have_siblings(cell.id.kind, &cell.state.live) {
+            self.caches.conflicts.get_mut().add(&open.key);
+        }
         for term in cell.state.live.iter().filter_map(|(dot, entry)| crdt::rules::Label::term(dot, entry)) {
             self.latest_term = self.latest_term.max(term);
         }

@@ -105,6 +105,7 @@ impl Partition {
                         *count += u64::from(reading::is_present(&cell.live));
                     }
                     visit(&cell.live);
+                    self.index_scrubbed_cell(key, id.kind, &cell.live);
                     actual.has_ttl |= id.kind == CellKind::Deadline;
                     actual.digest ^= place::cell_digest(&id, &cell.live);
                 }

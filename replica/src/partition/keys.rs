@@ -1,6 +1,7 @@
 //! The interface through which a procedure reads and writes the keys of a partition.
 
 mod bulk;
+mod conflicts;
 pub(super) mod feed;
 pub(super) mod frozen;
 mod moving;

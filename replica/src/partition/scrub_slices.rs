@@ -60,6 +60,7 @@ impl Partition {
         let end_count = scrub.counted.cell_count + max_cells.max(1);
         let end_bytes = scrub.bytes + MAX_BYTES;
         summary.add(open.key_hash, &open.record.value.live, &self.meta.clock);
+        self.index_scrubbed_key(&open.key, &open.record);
         txn.scan_stored(&prefix, &from, &mut |path, record| {
             let counted = &mut scrub.counted;
             if counted.cell_count == end_count || scrub.bytes >= end_bytes {
@@ -78,6 +79,7 @@ impl Partition {
             counted.has_ttl |= id.kind == CellKind::Deadline;
             counted.digest ^= place::cell_digest(&id, &cell.live);
             summary.add(open.key_hash, &cell.live, &self.meta.clock);
+            self.index_scrubbed_cell(&open.key, id.kind, &cell.live);
             ControlFlow::Continue(())
         })
     }

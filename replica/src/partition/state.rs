@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::context::Context;
 use crate::id::{Incarnation, NodeId};
 use crate::message::claims::Roster;
+use crate::partition::conflict_index::ConflictIndex;
 use crate::partition::expiry::ExpiryCache;
 use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
@@ -112,6 +113,7 @@ pub(super) struct Caches {
     /// Whether none, part or all of each large key has expired.
     pub(super) expiry_states: RefCell<ExpiryCache>,
     pub(super) watches: Watches,
+    pub(super) conflicts: RefCell<ConflictIndex>,
 }
 
 /// Records and events that were found unreadable or lost, until they are repaired.

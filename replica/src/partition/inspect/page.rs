@@ -69,7 +69,7 @@ impl Partition {
     }
 
     /// A page of the keys that have not expired and for which `listed_as` gives a type.
-    fn page_of(
+    pub(in crate::partition) fn page_of(
         &self,
         txn: &Txn<'_>,
         (from, count): (KeyHash, u32),
@@ -121,7 +121,12 @@ impl Partition {
         Ok((keys, next))
     }
 
-    fn has_conflict(&self, txn: &Txn<'_>, key: &[u8], record: &KeyRecord) -> Result<bool, StoreError> {
+    pub(in crate::partition) fn has_conflict(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        record: &KeyRecord,
+    ) -> Result<bool, StoreError> {
         if record.kinds_present() > 1 || reading::siblings(&record.value.live).len() > 1 {
             return Ok(true);
         }

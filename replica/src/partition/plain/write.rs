@@ -291,6 +291,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             key: (key, open.hash),
             path,
             has_ttl: open.head.has_ttl,
+            may_conflict: matches!(open.head.present, Some((CellKind::Document, _))),
             is_present: (before.is_present, open.kind().is_some()),
             digests: (old_digest, new_digest),
             growth,

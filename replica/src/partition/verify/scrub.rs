@@ -232,6 +232,7 @@ impl Partition {
         };
         let mut summary = self.checksums.cell_summary.clone();
         summary.add(open.key_hash, &open.record.value.live, &self.meta.clock);
+        self.index_scrubbed_key(key, &open.record);
         let Recount { record: actual, bytes: of_cells, damaged_cells } =
             self.recount_with(txn, key, |live| summary.add(open.key_hash, live, &self.meta.clock))?;
         self.checksums.cell_summary = summary;
