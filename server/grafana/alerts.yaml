@@ -15,6 +15,11 @@ groups:
         expr: dotted_damaged == 1
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has found damaged records, which a restart repairs"}
+      - alert: DottedConflicts
+        expr: max by (job) (dotted_conflict_keys) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} keys hold concurrent writes that plain reads hide: run dotted conflicts"}
       - alert: DottedNotReady
         expr: dotted_ready == 0
         for: 1m

@@ -5,9 +5,10 @@
 mod changes;
 mod commands;
 mod concurrency_limit;
+mod conflicts;
 mod guard;
 mod headers;
-mod json;
+pub(crate) mod json;
 mod keys;
 mod login;
 pub mod metrics;
@@ -79,6 +80,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
         ("/kv", get(keys::list)),
         ("/kv/{*key}", get(keys::read).put(keys::write).post(keys::write).delete(keys::remove)),
         ("/types/{*key}", get(types::read).post(types::change).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
+        ("/conflicts/{*key}", get(conflicts::read).post(conflicts::resolve)),
         ("/command", post(types::command).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
         (sync::PATH, get(sync::upgrade)),
         ("/changes", get(changes::stream)),

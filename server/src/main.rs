@@ -19,8 +19,8 @@ use server::os::signals::{Hangups, Signals};
 use server::os::systemd;
 use server::tools::demo::{self, DemoOptions};
 use server::tools::{
-    self, BackupOptions, BenchOptions, DoctorOptions, ImportOptions, JoinOptions, LayoutOptions, LeaveOptions,
-    ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions, TokenOptions,
+    self, BackupOptions, BenchOptions, ConflictsOptions, DoctorOptions, ImportOptions, JoinOptions, LayoutOptions,
+    LeaveOptions, ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions, TokenOptions,
 };
 
 #[global_allocator]
@@ -63,6 +63,13 @@ const REPLACE: &str = "Examples:
   dotted serve --listen 10.0.0.5:6379 --name e --join 10.0.0.1:16379      first, on the new machine
   dotted replace d e --yes                            e gets the zone and capacity of d; d leaves, or is
                                                       removed if it is unreachable";
+const CONFLICTS: &str = "It covers all databases, unless the address names one: redis://HOST:PORT/2.
+
+Examples:
+  dotted conflicts                                            sum them up by prefix and type
+  dotted conflicts --matching 'cart:*' --list                 print their values
+  dotted conflicts --matching 'score:*' --keep greatest       show the plan
+  dotted conflicts --keep latest --save discarded.jsonl --yes";
 const DOCTOR: &str =
     "Prints one line per check: OK, WARN or FAIL, with a suggested fix. Exits with an error if any check fails.
 Disks and limits are checked only for nodes on this machine, so run it on each machine.
@@ -100,6 +107,9 @@ enum Task {
     /// Replace a live or dead member with another member.
     #[command(after_help = REPLACE)]
     Replace(ReplaceOptions),
+    /// Show the concurrent writes that plain reads hide, and resolve them.
+    #[command(after_help = CONFLICTS)]
+    Conflicts(ConflictsOptions),
     /// Start a background scrub on every member to find and repair damaged data.
     Scrub(ScrubOptions),
     /// Check the cluster and this machine for problems, and suggest fixes. Fails if a check fails.
@@ -188,6 +198,7 @@ fn run(task: Task) -> Result<(), Error> {
         Task::Join(options) => tools::join(&options),
         Task::Leave(options) => tools::leave(&options),
         Task::Replace(options) => tools::replace(&options),
+        Task::Conflicts(options) => tools::conflicts(&options),
         Task::Scrub(options) => tools::scrub(&options),
         Task::Doctor(options) => tools::doctor(&options),
         Task::Bench(options) => tools::bench(&options),

@@ -4,6 +4,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod budget;
 mod clock;
 pub(crate) mod conditions;
+pub(crate) mod conflicts;
 pub(crate) mod cross_slot;
 pub mod drain;
 pub(crate) mod failover;
@@ -175,6 +176,7 @@ pub struct Node {
     pub(crate) slot_moves: slot_moves::SlotMoves,
     /// Set when it coordinates a step of a rename between slots, which leaves records to clean up.
     pub(crate) has_renamed: AtomicBool,
+    pub(crate) conflicts: conflicts::ConflictCounts,
 
     // Clients
     /// Users and permissions.

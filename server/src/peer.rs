@@ -236,6 +236,7 @@ impl Peers {
             PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
             PeerFrame::Feed(_) if !link.requests.capabilities().has(Capabilities::FEEDS) => return,
             PeerFrame::Interests(_) if !link.requests.capabilities().has(Capabilities::ONE_SERVER) => return,
+            PeerFrame::Conflicts(_) if !link.requests.capabilities().has(Capabilities::CONFLICTS) => return,
             PeerFrame::Query(_) if !link.requests.capabilities().has(Capabilities::READ_BARRIERS) => return,
             PeerFrame::Usage(_) if !link.requests.capabilities().has(Capabilities::QUOTAS) => return,
             PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,

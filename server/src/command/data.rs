@@ -11,7 +11,7 @@ pub(super) mod geo;
 pub(super) mod hashes;
 pub(crate) mod hyperloglog;
 pub(super) mod json;
-pub(super) mod key_pages;
+pub(crate) mod key_pages;
 pub(super) mod keys;
 pub(super) mod lcs;
 pub(super) mod lists;

@@ -4,6 +4,7 @@ pub(crate) mod anti_entropy;
 pub(super) mod buckets;
 pub(super) mod causal;
 pub(super) mod changes;
+pub(crate) mod conflicts;
 pub(super) mod coverage;
 pub(crate) mod devices;
 mod explain;

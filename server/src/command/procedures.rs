@@ -209,7 +209,9 @@ fn execute(
         Call::StoreAs(event, key, dump, conditions) => {
             events::around_call(event, &key.0, keys, |keys| store(&key.0, dump, *conditions, keys, node))
         }
-        Call::Conflicts(from, count) => key_pages::page_of_conflicts(*from, *count, keys, node),
+        Call::Conflicts(from, count) => {
+            within(None, keys, |keys| key_pages::page_of_conflicts(*from, *count, keys, node))
+        }
         Call::AllKeys(from, count) => key_pages::page_of_all_keys(*from, *count, keys),
         Call::Ranged(command) => sorted::members(&Arguments::kept(command), keys).or_else(|it| it.into_reply(node)),
         Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |it| remove(&key.0, cells, it)),

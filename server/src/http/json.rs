@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::resp::Reply;
 
 /// Converts bytes to a JSON string, or to `{"base64": ..}` if they are not UTF-8.
-pub(super) fn text(bytes: &[u8]) -> Value {
+pub(crate) fn text(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
         Err(_) => json!({ "base64": STANDARD.encode(bytes) }),

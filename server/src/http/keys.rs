@@ -263,6 +263,12 @@ pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> 
 /// Context and siblings, as DOT.GET and DOT.SET give them.
 fn siblings_of(reply: Reply) -> Result<(Option<String>, Vec<Reply>), Problem> {
     match reply {
+        // A collection with conflicts has no single value either.
+        Reply::Map(pairs)
+            if pairs.iter().any(|(name, kind)| *name == Reply::bulk("type") && *kind != Reply::bulk("string")) =>
+        {
+            Err(refused("WRONGTYPE the key holds no string: see /types and /conflicts"))
+        }
         Reply::Map(pairs) => {
             let mut parts = pairs.into_iter().map(|(_, part)| part);
             let context = match parts.next() {

@@ -230,6 +230,7 @@ fn register_health(registry: &mut Registry, node: &Node) {
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
         ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),
         ("disk_full", "1 if the disk of this node has only its reserve left", node.disk.space.level().is_full.into()),
+        ("conflict_keys", "Keys with conflicts in the whole cluster", node.conflict_keys() as usize),
         ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
     ] {
         gauge(registry, name, help, value as u64);

@@ -112,6 +112,7 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "heaviest_users": node.heaviest_users(),
         "health": summary["health"],
         "keys": summary["keys"],
+        "conflict_keys": node.conflict_keys(),
         "replicas": view.members.replicas(),
         "members": described.collect::<Vec<_>>(),
         "owners": PartitionId::all().map(owners).collect::<Vec<_>>(),

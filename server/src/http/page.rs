@@ -16,6 +16,7 @@ pub(super) fn router() -> Router<App> {
         .route("/", get(|| file("text/html; charset=utf-8", include_str!("page/index.html"))))
         .route("/page.css", get(|| file("text/css; charset=utf-8", include_str!("page/page.css"))))
         .route("/page.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/page.js"))))
+        .route("/conflicts.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/conflicts.js"))))
         .route("/devices.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/devices.js"))))
         .route("/changes.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/changes.js"))))
 }

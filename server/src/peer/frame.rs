@@ -74,6 +74,8 @@ pub enum PeerFrame {
     Interests(InterestNews),
     /// News of scripts and cursors. It needs `Capabilities::READ_BARRIERS`.
     Query(QueryNews),
+    /// The number of keys with conflicts that the sender coordinates. It needs `Capabilities::CONFLICTS`.
+    Conflicts(u64),
 }
 
 /// The most messages in one frame.

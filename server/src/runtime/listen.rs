@@ -318,6 +318,7 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         }
         PeerFrame::Clock(news) => node.handle_clock_news(from, &news),
         PeerFrame::Interests(news) => node.handle_interest_news(from, news),
+        PeerFrame::Conflicts(keys) => node.conflicts.set(from, keys),
         PeerFrame::Query(news) => node.handle_query_news(from, news),
         PeerFrame::Usage(news) => node.handle_usage_news(from, news),
         PeerFrame::Feed(news) => node.handle_feed_news(from, news),

@@ -182,6 +182,7 @@ impl Node {
             pause: Default::default(),
             waiting_clients: Default::default(),
             interests: Default::default(),
+            conflicts: Default::default(),
             has_renamed: Default::default(),
             pubsub: Default::default(),
             notifications: Arc::new(Notifications::new(options.notify_keyspace_events)),

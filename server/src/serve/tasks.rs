@@ -2,6 +2,7 @@
 //! shows their state.
 
 mod cluster;
+mod conflicts;
 mod credentials;
 mod feeds;
 mod pings;
@@ -91,6 +92,7 @@ pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(
     }
     Task::new("slot-moves", node).spawn_thread(slots::run)?;
     Task::new("feeds", node).spawn_thread(feeds::run)?;
+    Task::new("conflicts", node).spawn_thread(conflicts::run)?;
     Task::new("file-scrub", node).spawn_thread(storage::scrub_files)?;
     if node.options.sync.sync_keys.is_some() {
         Task::new("sync-keys", node).spawn_thread(credentials::fetch_keys)?;

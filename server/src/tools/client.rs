@@ -359,7 +359,8 @@ impl Client {
         Ok(())
     }
 
-    fn pipeline_once(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
+    /// As [`Client::pipeline_raw`], without retries.
+    pub(super) fn pipeline_once(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }

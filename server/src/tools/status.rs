@@ -103,6 +103,10 @@ impl Report<'_> {
              {keys} keys, placement {placement}\n{table}BEHIND and AHEAD count events relative to this node (*), as of \
              each member's last report. Some lag is normal while clients write.\n"
         ));
+        // Earlier releases report no number.
+        if let Ok(keys @ 1..) = self.info("conflict_keys").parse::<u64>() {
+            print(format_args!("keys with conflicts: {keys}; `dotted conflicts` shows and resolves them\n"));
+        }
     }
 
     /// Returns the reasons why the cluster is unhealthy.

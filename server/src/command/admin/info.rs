@@ -227,6 +227,7 @@ fn dotted(node: &Node) -> Lines {
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),
         ("bootstrap_progress", node.membership.bootstrap.describe().unwrap_or_default()),
+        ("conflict_keys", node.conflict_keys().to_string()),
         ("disk_problems", disk_problems(&view).unwrap_or_default()),
         ("partitions", PARTITIONS.to_string()),
         ("partitions_serving", serving.to_string()),

@@ -77,6 +77,10 @@ fn parse(bytes: &[u8]) -> Result<Sketch, Refused> {
     Sketch::parse(bytes).ok_or_else(not_a_sketch)
 }
 
+pub(crate) fn is_sketch(bytes: &[u8]) -> bool {
+    Sketch::parse(bytes).is_some()
+}
+
 /// Adds one key's sketch to a union of keys.
 fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
     if !all.can_join(one) {

@@ -79,7 +79,11 @@ impl<'n> Plan<'n> {
             false => Extent::Parts,
         };
         let mut changes = self.changes.into_iter();
-        Ok(document.edit(extent, keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
+        // These edits have seen the whole document.
+        keys.without_new_conflicts(document.key, |keys| {
+            document.edit(extent, keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))
+        })?;
+        Ok(())
     }
 }
 

@@ -1,10 +1,8 @@
 //! Pages of all keys of a partition, empty streams included.
 
-use std::collections::BTreeSet;
-
 use replica::{ByteString, CellKind, Failure, Found, KeyHash, Keys, Operation, Read};
 
-use crate::cold;
+use crate::command::dot::conflicts::find::first_place;
 use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;
@@ -30,22 +28,9 @@ pub(crate) fn conflicts_operation(from: KeyHash, count: u32) -> Operation {
 
 /// Answers [`conflicts_operation`] at the coordinator.
 pub(crate) fn page_of_conflicts(from: KeyHash, count: u32, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
-    let (all, next) = keys.page(from, count, false)?;
-    let with_siblings: BTreeSet<ByteString> =
-        cold::collect(keys.page(from, count, true)?.0.into_iter().map(|(key, _)| key));
-    let (held_bytes, mut page) = (keys.charged_bytes(), Vec::new());
-    for (key, kind) in all {
-        let has_conflict = match kind {
-            CellKind::Document if keys.read(&key.0, &Read::Summary)?.kinds_present == 1 => {
-                !node.document(&key.0, keys)?.hub.paths_with_conflicts().is_empty()
-            }
-            _ => with_siblings.contains(&key),
-        };
-        keys.set_charged_bytes(held_bytes)?;
-        page.extend(has_conflict.then_some((key, kind)));
-    }
+    let page = keys.page_of_conflicts(from, count, &|key, known_place| first_place(key, known_place, keys, node))?;
     // Writing into memory does not fail for such types.
-    Ok(Reply::bulk(postcard::to_allocvec(&(page, next)).unwrap_or_default()))
+    Ok(Reply::bulk(postcard::to_allocvec(&page).unwrap_or_default()))
 }
 
 /// Decodes the page in the coordinator's answer.

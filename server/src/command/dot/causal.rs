@@ -1,38 +1,38 @@
-//! The commands that read and resolve siblings with causal contexts: `DOT.GET`, `DOT.SET`, `DOT.RESOLVE` and others.
+//! The commands that read and replace siblings with causal contexts: `DOT.GET`, `DOT.SET` and others.
 
 mod poll;
 
 use std::sync::Arc;
 
 use crdt::reading;
-use crdt::rules::Ttls;
 use replica::{
-    Answer, ByteString, CellId, CellKind, Exposure, Found, Keys, Namespace, Observed, Operation, Read, Write,
+    Answer, ByteString, Capabilities, CellId, CellKind, Exposure, Found, Keys, Namespace, Observed, Operation, Read,
+    Write,
 };
 
 use crate::acl::Access;
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
+use crate::command::dot::conflicts::{page, resolve};
 use crate::command::dot::{explain, modes, named};
-use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
-use crate::command::requests::{call, read, read_first, request};
+use crate::command::limits::{check_member, check_name, check_value};
+use crate::command::requests::{call, read, read_first, read_on_keys, read_then, request, request_with};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator, on_keys};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
-use crate::request::arguments::{Arguments, parse_float};
+use crate::request::arguments::Arguments;
+use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, refusal};
 use crate::request::flow::Step;
-use crate::request::session::Session;
+use crate::request::session::{Scope, Session};
 use crate::request::values::of_kind;
 use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
-/// The approximate wire size of a cell's removal, without its key and name.
-const REMOVAL_BYTES: usize = 64;
 /// The maximum number of siblings that one command writes.
 const MAX_VALUES: usize = 4_096;
 /// The maximum number of context intervals that those siblings carry in total.
@@ -45,7 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         ONE_KEY,
         "dot",
-        "key [FIELD f | MEMBER m | PATH p]: returns the siblings, and the causal context that replaces them. Of a document, as JSON.SIBLINGS.",
+        "key [FIELD f | MEMBER m | PATH p | CURSOR c [COUNT n]]: returns the siblings, the causal context that replaces them, and the conflicts of a key of any type.",
         get,
     ),
     on_keys(
@@ -72,8 +72,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f | PATH p], or key RESTORE id | DISMISS id | PICK n CONFLICT id, or key TYPE t: replaces the siblings with one value, resolves a conflict of a document, or keeps one of the key's types.",
-        resolve,
+        "key LWW | MIN | MAX | NODE name | PICK n | BITOR | VALUE v [FIELD f | MEMBER m | PATH p], or key RESTORE id | DISMISS id | PICK n CONFLICT id, or key TYPE t: keeps one value of each conflict of a key, of one place, or of one conflict.",
+        resolve::run,
     ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
     on_connection(
         "DOT.POLL",
@@ -90,7 +90,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", IN_TURN],
         NO_KEYS,
         "dot",
-        "cursor [MATCH p] [COUNT n]: returns a page of the keys that have siblings or several types.",
+        "cursor [MATCH p] [COUNT n]: returns a page of the keys that have conflicts, among those that the user may read.",
         conflicts,
     ).categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
     on_keys("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: returns all types of the key, starting with the one that commands see.", types).access(KeyAccess::All(Access::NONE)),
@@ -178,6 +178,9 @@ fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if arguments.len() == 4 && arguments.is(2, "PATH") {
         return json::conflicts::read(arguments.get(1), Some(arguments.get(3)), via.scope(), node);
     }
+    if arguments.len() >= 4 && arguments.is(2, "CURSOR") {
+        return read_on_keys(arguments.get(1), arguments, via, node, &|keys| page::read(arguments, keys, node));
+    }
     let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
@@ -187,9 +190,47 @@ fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let read = Read::Cells(either_member(&cell));
     read_first(via, node, arguments.get(1), Exposure::Events, read, move |found, node| match (found.kind, cell.kind) {
         (Some(CellKind::Document), CellKind::Value) => json::conflicts::read(&key, None, scope, node),
+        (_, CellKind::Value) => get_whole_key(&key, &found, scope, node),
         _ => siblings_reply(&found, &node.slots.token_name(scope.database, &key), &cell_for_type(cell, &found), node)
             .into(),
     })
+}
+
+/// Replies with a key's string, and the first page of its conflicts. A collection without conflicts has the wrong type.
+fn get_whole_key(key: &[u8], found: &Found, scope: Scope, node: &Node) -> Step {
+    let mut reply = siblings_reply(found, &node.slots.token_name(scope.database, key), &CellId::value(), node);
+    if let Reply::Map(fields) = &mut reply
+        && found.kinds_present <= 1
+    {
+        if let Some(conflict) = page::conflict_of_string(found, &node.view()) {
+            fields.push((Reply::bulk("conflicts"), Reply::Array(vec![conflict])));
+        }
+        return reply.into();
+    }
+    if !node.peers.all_have(Capabilities::CONFLICTS) {
+        return reply.into();
+    }
+    let types = types_field(found);
+    let first_page = Call::Command([b"DOT.GET", key, b"CURSOR", b"0"].map(ByteString::from).into()).encode();
+    read_then(request_with(scope, node, key, Operation::Read(Read::Call(first_page))), node, move |found, _| {
+        let page = match decode_reply(&found.said.0) {
+            Reply::Map(page) => page,
+            refused => return refused.into(),
+        };
+        let mut fields = match reply {
+            _ if page.contains(&(Reply::bulk("conflicts"), Reply::Array(Vec::new()))) => return reply.into(),
+            Reply::Map(fields) => fields,
+            _ => sibling_fields(Reply::Null, Vec::new()).into_iter().chain(types).collect(),
+        };
+        fields.extend(page);
+        Reply::Map(fields).into()
+    })
+}
+
+/// Returns the field with a key's types, if it has several.
+fn types_field(found: &Found) -> Option<(Reply, Reply)> {
+    let types = found.kinds().map(|kind| Reply::bulk(type_name(kind)));
+    (found.kinds_present > 1).then(|| (Reply::bulk("types"), Reply::Array(types.collect())))
 }
 
 /// Returns the cells to read: a member may belong to a set or a sorted set.
@@ -214,21 +255,23 @@ pub(crate) fn siblings_reply(found: &Found, key: &[u8], cell: &CellId, node: &No
         Some(state) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
         None => answer(Reply::Null, Vec::new()),
     };
-    if found.kinds_present > 1 {
-        let types: Vec<&str> = found.kinds().map(type_name).collect();
-        match &mut reply {
-            Reply::Map(pairs) => {
-                pairs.push((Reply::copied(b"types"), Reply::array(types.into_iter().map(str::to_owned))))
-            }
-            Reply::Error(why) => *why += &format!(": it was written as {} concurrently", types.join(" and ")),
-            _ => {}
+    match &mut reply {
+        Reply::Map(fields) => fields.extend(types_field(found)),
+        Reply::Error(why) if found.kinds_present > 1 => {
+            let types: Vec<&str> = found.kinds().map(type_name).collect();
+            *why += &format!(": it was written as {} concurrently", types.join(" and "));
         }
+        _ => {}
     }
     reply
 }
 
+fn sibling_fields(context: Reply, siblings: Vec<Reply>) -> [(Reply, Reply); 2] {
+    [(Reply::bulk("context"), context), (Reply::bulk("siblings"), Reply::Array(siblings))]
+}
+
 fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
-    named([("context", context), ("siblings", Reply::Array(siblings))])
+    Reply::map(sibling_fields(context, siblings))
 }
 
 fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
@@ -319,7 +362,12 @@ fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(written.siblings as i64)]))
 }
 
-fn seal_written(written: &replica::Written, (key, cell): (&[u8], &CellId), keys: &Keys<'_, '_>, node: &Node) -> Reply {
+pub(super) fn seal_written(
+    written: &replica::Written,
+    (key, cell): (&[u8], &CellId),
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Reply {
     node.seals.seal(&written.own, &node.slots.token_name(keys.namespace().unwrap_or_default(), key), cell)
 }
 
@@ -335,7 +383,7 @@ fn unseal(arguments: &Arguments<'_>, database: Namespace, cell: &CellId, node: &
 }
 
 /// Gives a TTL to the values of a string that a write has made. Other siblings keep theirs.
-fn expire_written(
+pub(super) fn expire_written(
     key: &[u8],
     written: &replica::Written,
     at_ms: u64,
@@ -346,114 +394,10 @@ fn expire_written(
     keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), at_ms)
 }
 
-/// Replaces all siblings that the coordinator sees with one value. Meant for interactive use.
-fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let key = arguments.get(1);
-    let how = arguments.keyword(2);
-    match (how.as_str(), arguments.len()) {
-        ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
-        ("RESTORE" | "DISMISS", 4) => return json::conflicts::resolve_by_id(arguments, keys, node),
-        ("PICK", 6) if arguments.is(4, "CONFLICT") => return json::conflicts::resolve_by_id(arguments, keys, node),
-        ("TYPE" | "RESTORE" | "DISMISS", _) => return Err(Reply::syntax_error().into()),
-        _ => {}
-    }
-    let operands = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
-    let cell = match arguments.len() - (3 + operands).min(arguments.len()) {
-        0 if keys.read(key, &Read::Summary)?.kind == Some(CellKind::Document) => {
-            return Err(Reply::error("ERR a document is resolved by path: add PATH p, as DOT.GET lists them").into());
-        }
-        0 => CellId::value(),
-        2 if arguments.is(3 + operands, "PATH") => return json::conflicts::resolve_at_path(arguments, keys, node),
-        2 if arguments.is(3 + operands, "FIELD") => CellId::field(arguments.get(4 + operands)),
-        _ => return Err(Reply::syntax_error().into()),
-    };
-    check_member(node, &cell.name)?;
-    let found = of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?;
-    let live = found.cell(&cell).map(|state| &state.live);
-    let siblings: Vec<Vec<u8>> = live.map_or(Vec::new(), |live| {
-        reading::siblings(live).into_iter().map(|sibling| sibling.value.into_owned()).collect()
-    });
-    if siblings.is_empty() {
-        return Err(nothing_to_resolve().into());
-    }
-    let weigh = |value: &Vec<u8>| parse_float(value).unwrap_or(f64::NAN);
-    let by_weight = |x: &&Vec<u8>, y: &&Vec<u8>| weigh(x).total_cmp(&weigh(y));
-    let are_numbers = siblings.iter().all(|value| parse_float(value).is_some());
-    let mut joined = Vec::new();
-    let chosen = match how.as_str() {
-        "BITOR" => {
-            joined.resize(siblings.iter().map(Vec::len).max().unwrap_or(0), 0);
-            siblings.iter().for_each(|bits| joined.iter_mut().zip(bits).for_each(|(all, one)| *all |= one));
-            Some(&joined)
-        }
-        "LWW" => siblings.first(),
-        "MIN" if are_numbers => siblings.iter().min_by(by_weight),
-        "MAX" if are_numbers => siblings.iter().max_by(by_weight),
-        "MIN" => siblings.iter().min(),
-        "MAX" => siblings.iter().max(),
-        "PICK" => {
-            let index = usize::try_from(arguments.integer(3)?).ok().and_then(|number| number.checked_sub(1));
-            let chosen = index.and_then(|index| siblings.get(index));
-            let why =
-                || Reply::error(format!("ERR PICK takes a number from 1 to {}, as DOT.GET lists them", siblings.len()));
-            Some(chosen.ok_or_else(why)?)
-        }
-        "VALUE" => None,
-        _ => return Err(Reply::syntax_error().into()),
-    };
-    let value = chosen.map_or(arguments.get(3), Vec::as_slice);
-    let put = Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), ByteString::from(value))]);
-    let written = keys.write(key, &put)?;
-    // A new value gets the longest TTL of those it replaces, and a chosen sibling keeps its own.
-    let is_chosen = !["BITOR", "VALUE"].contains(&how.as_str());
-    let ttls = match cell.kind {
-        CellKind::Field => live.and_then(Ttls::of_field),
-        _ => found.cell(&CellId::deadline()).filter(|_| is_chosen).map(|ttls| Ttls::of(&ttls.live)),
-    };
-    let kept_ms = live.zip(ttls).and_then(|(live, ttls)| {
-        let mut sources = reading::siblings(live).into_iter().filter(|sibling| !is_chosen || sibling.value == value);
-        sources.try_fold(0, |longest, sibling| Some(ttls.sibling_ms(live, sibling.dot)?.max(longest)))
-    });
-    match kept_ms {
-        Some(_) if cell.kind == CellKind::Field => keys.expire_field(key, &cell.name, kept_ms)?,
-        Some(ms) => expire_written(key, &written, ms, keys)?,
-        None => {}
-    }
-    Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(1)]))
-}
-
 fn types(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     read(via, node, arguments.get(1), Read::Summary, |found| {
         Reply::Array(found.kinds().map(|kind| Reply::copied(type_name(kind).as_bytes())).collect())
     })
-}
-
-/// Keeps one type of a key that has several, and removes the coordinator's cells of the others. Returns their number.
-fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
-    let found = keys.read(key, &Read::All)?;
-    let types = Vec::from_iter(found.kinds().map(type_name));
-    let mut cells = found.cells;
-    if types.is_empty() {
-        return Err(nothing_to_resolve().into());
-    }
-    let unknown = || Reply::error(format!("ERR TYPE takes one of the types that the key has: {}", types.join(", ")));
-    let kept = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)).ok_or_else(unknown)?;
-    cells.retain(|(id, cell)| id.kind.makes_key() && type_name(id.kind) != *kept && reading::is_present(&cell.live));
-    if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
-        let why = format!(
-            "ERR {} cells are too many to remove at once: DEL the key, then write the data to keep again",
-            cells.len()
-        );
-        return Err(Reply::error(why).into());
-    }
-    for (id, cell) in &cells {
-        keys.write(key, &Write::RemoveObserved(id.clone(), Box::new(Observed::of(cell))))?;
-    }
-    Ok(Reply::count(cells.len()))
-}
-
-fn nothing_to_resolve() -> Reply {
-    Reply::error("ERR no such key: there is nothing to resolve")
 }
 
 fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

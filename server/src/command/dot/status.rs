@@ -112,6 +112,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
         ("zone-sent-bytes", number(node.peers.counters.zone_bytes())),
         ("zones", describe_zones(node, &view)),
         ("ready", Reply::Integer(Readiness::of(node).is_ready.into())),
+        ("conflict-keys", number(node.conflict_keys())),
     ])
 }
 

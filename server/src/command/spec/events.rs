@@ -262,6 +262,9 @@ pub(crate) fn dot_resolve<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
 pub(crate) fn dot_set<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let event = match it.keys.first().and_then(|key| key.after.kind) {
         Some(CellKind::Field) => "hset",
+        Some(CellKind::Score) => "zadd",
+        Some(CellKind::Item) => "lset",
+        Some(CellKind::Member | CellKind::Entry) => "resolved",
         Some(CellKind::Document) => "json.set",
         _ => "set",
     };

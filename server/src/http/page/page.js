@@ -81,7 +81,8 @@ function figures(status) {
   const rate = before ? Math.max(0, (status.commands - before.commands) / ((now - before.at) / 1000)) : 0;
   before = { commands: status.commands, at: now };
   const all = [
-    ["keys", status.keys === null ? "?" : status.keys.toLocaleString()], ["commands/s", Math.round(rate).toLocaleString()],
+    ["keys", status.keys === null ? "?" : status.keys.toLocaleString()], ["with conflicts", status.conflict_keys.toLocaleString()],
+    ["commands/s", Math.round(rate).toLocaleString()],
     ["clients", status.clients], ["merges", status.merges.toLocaleString()], ["replicas", status.replicas],
     ["up", duration(status.uptime_s)], ["version", status.version],
   ];
@@ -264,7 +265,8 @@ function lookSoon() {
 let looks = 0;
 async function look(more) {
   const turn = looks += 1;
-  let at = more ? cursor : "0";
+  const from = more ? cursor : "0";
+  let at = from;
   const parameters = new URLSearchParams({ matching: by("pattern").value || "*", count: "200" });
   if (by("conflicts").checked) parameters.set("conflicts", "true");
   if (!more) by("keys").replaceChildren(element("li", { class: "quiet" }, "Searching .."));
@@ -287,6 +289,10 @@ async function look(more) {
     if (!more) by("keys").replaceChildren();
     by("keys").querySelector(".quiet")?.remove();
     by("keys").append(...rows);
+    // A user who may not list conflicts gets no marks.
+    keysWithConflicts(parameters.get("matching"), from, at).then((marked) => {
+      for (const { firstChild: button } of rows) button.classList.toggle("conflict", marked.has(button.dataset.key));
+    }, () => {});
     const none = cursor === "0" ? "No keys." : "No keys so far.";
     if (!by("keys").children.length) by("keys").append(element("li", { class: "quiet" }, none));
     by("more").hidden = cursor === "0";
@@ -317,7 +323,7 @@ async function show(key, isNamed = false) {
   const parts = [element("h3", { tabindex: "-1" }, named(key))];
   try {
     const explained = await command("DOT.EXPLAIN", key);
-    parts.push(...(await contents(key, cellsOf(explained))), ...owners(explained));
+    parts.push(...(await contents(key)), ...owners(explained));
   } catch (error) {
     parts.push(element("p", { class: "bad" }, error.message));
   }
@@ -358,34 +364,9 @@ function showNamed() {
   try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The URL has an invalid key: write % as %25."); }
 }
 
-/** Of a cell of a hash or a sorted set, as DOT.EXPLAIN names it, the field or member: a text, or bytes as commands take them. */
-function cellOf(name) {
-  const isText = typeof name === "string";
-  const [, part, type] = (isText ? name : atob(name.base64)).match(/^(?:field|member) (.*) of the (hash|zset)$/s) || [];
-  return { type, part: isText || part === undefined ? part : { base64: btoa(part) } };
-}
-
 /** A cell's name; of one that is no text, the bytes that are no letters as redis-cli writes them. */
 const spelled = (name) => (typeof name === "string" ? name
   : atob(name.base64).replace(/[^ -~]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`));
-
-/** A key's cells, with how many siblings each has at most. */
-function cellsOf({ owners }) {
-  const all = new Map();
-  for (const { cell, dots } of owners.flatMap(({ cells }) => cells ?? [])) {
-    all.set(shown(cell), { ...cellOf(cell), count: Math.max(all.get(shown(cell))?.count ?? 0, dots.length) });
-  }
-  return [...all.values()];
-}
-
-/** Types that were written at once, of which commands see the first, with a button for each that keeps it alone. */
-async function types(key) {
-  const all = await command("DOT.TYPES", key);
-  if (all.length < 2) return null;
-  const keep = (type) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "TYPE", type)) }, `keep the ${type}`);
-  return element("p", { class: "warn" }, `Written concurrently as several types: ${all.join(", ")}.`,
-    ...all.flatMap((type) => [" ", keep(type)]));
-}
 
 /** Does something to the key, and shows what came of it. */
 async function change(key, how) {
@@ -414,51 +395,29 @@ async function life(key, type) {
   return element("p", { class: "quiet" }, told, choice, " ", again);
 }
 
-/** Fields of a hash, and scores of a sorted set, that were written without knowing of each other, each with its siblings. */
-async function conflicting(key, known) {
-  const made = [];
-  for (const { type, part, count } of known) {
-    if (count < 2 || part === undefined) continue;
-    const seen = await command("DOT.GET", key, type === "hash" ? "FIELD" : "MEMBER", part);
-    if (seen.siblings.length < 2) continue;
-    const keep = type === "hash" ? (value) => command("DOT.SET", key, seen.context, value, "FIELD", part) : (score) => command("ZADD", key, score, part);
-    made.push(element("p", { class: "warn" }, `${shown(part)} has ${seen.siblings.length} siblings from concurrent writes.`),
-      ...several(seen.siblings, (sibling) => change(key, () => keep(sibling.value))));
-  }
-  return made;
-}
-
-/** Siblings with buttons that keep one of them, if somebody can; of very many the first. */
-function several(siblings, keep) {
-  const rest = siblings.length - SIBLINGS_SHOWN;
-  return [...siblings.slice(0, SIBLINGS_SHOWN).map((sibling) => siblingOf(sibling, keep && (() => keep(sibling)))),
-    rest > 0 ? element("p", { class: "quiet" }, `and ${rest.toLocaleString()} more`) : null].filter(Boolean);
-}
-
-/** One of several, and a button that keeps it. */
-function siblingOf(sibling, keep) {
+/** The one value of a string. */
+function siblingOf(sibling) {
   return element("div", { class: "sibling" }, element("pre", {}, shown(sibling.value)),
-    element("p", { class: "quiet" }, `dot ${sibling.dot}, by ${sibling.node} at ${new Date(sibling.at).toLocaleString()} `,
-      keep ? element("button", { type: "button", onclick: keep }, "keep this one") : null));
+    element("p", { class: "quiet" }, `dot ${sibling.dot}, by ${sibling.node} at ${new Date(sibling.at).toLocaleString()}`));
 }
 
-async function contents(key, known) {
+async function contents(key) {
   const type = await command("TYPE", key);
+  const conflicts = await conflictsOf(key);
+  by("keys").querySelector(`[data-key="${CSS.escape(shown(key))}"]`)?.classList.toggle("conflict", conflicts.length > 0);
   if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
-  const about = [await life(key, type), await types(key)].filter(Boolean);
+  const about = [await life(key, type), ...conflicts];
   if (type === "ReJSON-RL") return [...about, ...await jsonDocument(key)];
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
       stream: ["XREVRANGE", "+", "-", "COUNT", ROWS_SHOWN] }[type];
-    return [...about, ...await conflicting(key, known), cells(type, await command(read[0], key, ...read.slice(1)))];
+    return [...about, cells(type, await command(read[0], key, ...read.slice(1)))];
   }
   const seen = await command("DOT.GET", key);
   if (key === chosen) chosenDots = dotsOf(seen);
   const areMany = seen.siblings.length > 1;
-  const told = areMany
-    ? element("p", { class: "warn" }, `${seen.siblings.length} siblings from concurrent writes.`) : null;
   const write = (value) => change(key, () => command("DOT.SET", key, seen.context || "-", value));
-  const siblings = several(seen.siblings, areMany ? (sibling) => write(sibling.value) : null);
+  const siblings = conflicts.length ? [] : seen.siblings.slice(0, SIBLINGS_SHOWN).map(siblingOf);
   const field = element("textarea", { "aria-label": "value", spellcheck: "false" });
   field.value = seen.siblings.map((sibling) => shown(sibling.value)).join("\n");
   field.dataset.was = field.value;
@@ -468,35 +427,15 @@ async function contents(key, known) {
   const save = element("button", { type: "button", onclick: () => write(untouched() ? seen.siblings[0].value : field.value) },
     areMany ? "replace all siblings" : "write");
   const edit = isText ? [field, save] : [element("p", { class: "quiet" }, "The value is binary. Edit it with another client.")];
-  return [...about, told, ...siblings, ...edit].filter(Boolean);
+  return [...about, ...siblings, ...edit];
 }
 
-/** For each kind of conflict: its cause, and the labels of its first and its other values. */
-const CONFLICTS = {
-  "siblings": ["has siblings from concurrent writes", "keep this one", "keep this one"],
-  "removed-member": ["was removed while it was edited", "keep this one", "remove it"],
-  "removed-element": ["has an element that was removed while it was edited", "dismiss", "restore"],
-  "text": ["has edits that overlap", "keep this one", "restore this one"],
-  "record": ["was edited while another record took its place", "keep this one", "restore this one"],
-  "move": ["had another destination too", "leave it here", "move it here"],
-};
-
-/** A document's value and its conflicts. Each of their values has a button that chooses it. */
+/** A document's value. */
 async function jsonDocument(key) {
-  const { siblings, fields, conflicts } = await command("DOT.GET", key);
-  const atPath = (path) => ({ kind: "siblings", path, values: siblings.filter((it) => it.path === path).map((it) => it.value) });
-  const all = !fields && conflicts || [...new Set(siblings.map((sibling) => sibling.path))].map(atPath);
-  const choice = ({ id, kind, path, values }) => {
-    const [cause, ...labels] = CONFLICTS[kind] ?? CONFLICTS.siblings;
-    const pick = (at) => id ? ["PICK", at + 1, "CONFLICT", id] : ["VALUE", values[at], "PATH", path];
-    const button = (at) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, ...pick(at).map(String))) }, labels[Math.min(at, 1)]);
-    const text = (value, at) => kind === "removed-element" && at === 0 ? "(removed)" : shown(value);
-    return [element("p", { class: "warn" }, `${path} ${cause}.`),
-      ...values.slice(0, SIBLINGS_SHOWN).map((value, at) => element("div", { class: "sibling" }, element("pre", {}, text(value, at)), fields ? "" : button(at)))];
-  };
+  const { fields } = await command("DOT.GET", key);
   const text = await command("JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ");
   const typed = fields ? [element("p", { class: "quiet" }, "This document holds a type of an app. Only its devices can edit it.")] : [];
-  return [...typed, ...all.slice(0, ROWS_SHOWN).flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
+  return [...typed, element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
 }
 
 /** Hashes, sets, sorted sets, lists and streams (the latest first) as tables. */

@@ -140,7 +140,7 @@ pub(crate) struct OpenDocument<'a> {
     config: &'a Config,
     /// Whether every node knows the notes that are no parts.
     has_marks: bool,
-    key: &'a [u8],
+    pub(crate) key: &'a [u8],
     name: Vec<u8>,
     document: Document,
     /// The digest of the key while it holds exactly this document.

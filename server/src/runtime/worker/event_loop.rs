@@ -276,6 +276,7 @@ impl WorkerRef {
             let core = &mut worker.shards.lock(worker.index).core;
             worker.node.storage.live_bytes.set(worker.index, core.live_bytes());
             worker.node.memory.note_coordinated_keys(worker.index, core.coordinated_keys());
+            worker.node.conflicts.set_candidates(worker.index, core.partitions_with_conflict_candidates().collect());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
             let max_bytes_per_s = config.stream_bytes_per_s.get();

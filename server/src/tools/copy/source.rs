@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::command::data::hyperloglog::is_sketch;
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::state::State;
@@ -40,6 +41,7 @@ pub(super) struct Source<'c> {
     has_field_ttls: bool,
     /// Keys with siblings, of a Dotted node that does not export cells.
     conflicts: HashSet<Vec<u8>>,
+    is_dotted: bool,
     /// Lists and streams already copied. A scan may return a key twice, and a second copy would append to them.
     copied_once: HashSet<Vec<u8>>,
 }
@@ -68,7 +70,7 @@ impl<'c> Source<'c> {
         }
         let pages = pages.and_then(Result::ok);
         let copied_once = HashSet::new();
-        Ok(Self { from, pattern, pages, has_expiry_times, has_field_ttls, conflicts, copied_once })
+        Ok(Self { from, pattern, pages, has_expiry_times, has_field_ttls, conflicts, is_dotted, copied_once })
     }
 
     pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
@@ -217,7 +219,12 @@ impl<'c> Source<'c> {
         }
         for (at, value) in plain.into_iter().zip(read) {
             if let OwnedFrame::BulkString(value) = value {
-                found[at].string = Some(argv([&b"SET"[..], found[at].key, &value]));
+                // The siblings of a HyperLogLog are no conflict, and all of them count.
+                found[at].string = if self.is_dotted && is_sketch(&value) {
+                    self.string_command(found[at].key)?
+                } else {
+                    Some(argv([&b"SET"[..], found[at].key, &value]))
+                };
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crdt::{Conflict, Json};
+use crdt::Json;
 use replica::Keys;
 use serde_json::Value;
 
@@ -11,6 +11,8 @@ use crate::cold;
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::reads::read_request;
 use crate::command::data::json::{Change, Plan, existing, open};
+use crate::command::dot::conflicts::policy::Policy;
+use crate::command::dot::conflicts::{Conflict, NO_SUCH_CONFLICT, SIBLINGS};
 use crate::command::limits::parse_json;
 use crate::command::requests::read_then;
 use crate::keyspace::document::OpenDocument;
@@ -61,8 +63,12 @@ pub(super) fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let fields = document.hub.fields().map(|it| (Reply::bulk("fields"), Reply::bulk(it.to_string())));
     let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values))];
     let places: BTreeSet<_> = cold::collect(places);
-    let conflicts =
-        document.hub.all_conflicts().into_iter().filter(|it| places.contains(&it.path)).map(describe_conflict);
+    let conflicts = document
+        .hub
+        .all_conflicts()
+        .into_iter()
+        .filter(|it| places.contains(&it.path))
+        .map(|it| convert(it).into_reply());
     let conflicts = conflicts.map(|it| meter.charge(it.size_bytes()).map(|()| it)).collect::<Result<Vec<_>, _>>()?;
     let conflicts = (!conflicts.is_empty()).then(|| (Reply::bulk("conflicts"), Reply::Array(conflicts)));
     Ok(Reply::Map(reply.into_iter().chain(fields).chain(conflicts).collect()))
@@ -101,20 +107,51 @@ pub(in crate::command) fn resolve_at_path(arguments: &Arguments<'_>, keys: &mut 
     plan.execute(&mut document, keys).map(|()| resolved())
 }
 
-/// Executes `DOT.RESOLVE key RESTORE id`, `DISMISS id` and `PICK n CONFLICT id`.
-pub(in crate::command) fn resolve_by_id(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
-    let (mut document, id) = (resolvable(arguments.get(1), keys, node)?, arguments.text(arguments.len() - 1));
-    let gone = "ERR no such conflict: it was resolved, or its values have changed; DOT.GET lists the current ones";
-    let conflict = document.hub.all_conflicts().into_iter().find(|it| it.id == id).ok_or_else(|| Reply::error(gone))?;
-    let count = conflict.values.len();
-    let choice = match arguments.keyword(2).as_str() {
-        "DISMISS" => 0,
-        "RESTORE" => 1,
-        _ => picked(arguments, count)?,
-    };
+/// Resolves a conflict by its id. `index_among` chooses one of so many values.
+pub(in crate::command) fn resolve_by_id(
+    key: &[u8],
+    id: &[u8],
+    index_among: &dyn Fn(usize) -> Result<usize, Refused>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Done {
+    let mut document = resolvable(key, keys, node)?;
+    let conflict = document.hub.all_conflicts().into_iter().find(|it| it.id.as_bytes() == id);
+    let conflict = conflict.ok_or_else(|| Reply::error(NO_SUCH_CONFLICT))?;
     let mut plan = Plan::new(node);
-    plan.add(&[], Change::Resolve(conflict.id, choice))?;
+    plan.add(&[], Change::Resolve(conflict.id, index_among(conflict.values.len())?))?;
     plan.execute(&mut document, keys).map(|()| resolved())
+}
+
+/// Resolves each conflict that the policy applies to. Returns the most values that any place still has.
+pub(in crate::command) fn resolve_all(
+    key: &[u8],
+    policy: &Policy,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<usize, Refused> {
+    /// Resolving a conflict can change the id of one around it, which is then left for the next round.
+    const MAX_ROUNDS: usize = 16;
+    let mut document = match policy {
+        // A document records no nodes, so nothing is written.
+        Policy::Nodes(_) => existing(key, keys, node)?,
+        _ => resolvable(key, keys, node)?,
+    };
+    for _ in 0..MAX_ROUNDS {
+        let mut plan = Plan::new(node);
+        for conflict in document.hub.all_conflicts() {
+            let texts: Vec<String> = conflict.values.iter().map(Value::to_string).collect();
+            let values: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
+            if let Some(index) = policy.choose(conflict.kind.name(), &values, &[]) {
+                plan.add(&[], Change::Resolve(conflict.id, index))?;
+            }
+        }
+        if plan.changes.is_empty() {
+            break;
+        }
+        plan.execute(&mut document, keys)?;
+    }
+    Ok(all(&document).iter().map(|conflict| conflict.values.len()).max().unwrap_or(1))
 }
 
 fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<OpenDocument<'a>, Refused> {
@@ -123,23 +160,36 @@ fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<
 }
 
 /// Returns the index that `PICK n` chooses among so many values.
-fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Refused> {
+pub(in crate::command) fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Refused> {
     let number = usize::try_from(arguments.integer(3)?).ok().filter(|number| (1..=count).contains(number));
     let why = || Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"));
     Ok(number.ok_or_else(why)? - 1)
 }
 
 /// The reply of `DOT.RESOLVE`: no context, and one value left.
-fn resolved() -> Reply {
+pub(in crate::command) fn resolved() -> Reply {
     Reply::Array(vec![Reply::Null, Reply::Integer(1)])
 }
 
-fn describe_conflict(conflict: Conflict) -> Reply {
-    let values = conflict.values.iter().map(|value| Reply::bulk(value.to_string())).collect();
-    Reply::map([
-        (Reply::bulk("id"), Reply::bulk(conflict.id)),
-        (Reply::bulk("kind"), Reply::bulk(conflict.kind.name())),
-        (Reply::bulk("path"), Reply::bulk(text_of(&conflict.path))),
-        (Reply::bulk("values"), Reply::Array(values)),
-    ])
+fn replies(values: &[Value]) -> Vec<Reply> {
+    values.iter().map(|value| Reply::bulk(value.to_string())).collect()
+}
+
+fn convert(conflict: crdt::Conflict) -> Conflict {
+    let path = text_of(&conflict.path).into();
+    let values = replies(&conflict.values);
+    Conflict { id: Some(conflict.id), kind: conflict.kind.name(), path, values, writers: Vec::new() }
+}
+
+/// Returns the conflicts of a document. Those of a typed one have no ids.
+pub(in crate::command) fn all(document: &OpenDocument<'_>) -> Vec<Conflict> {
+    let hub = &document.hub;
+    if !hub.has_typed() {
+        return hub.all_conflicts().into_iter().map(convert).collect();
+    }
+    let at_place = |place: Vec<_>| {
+        let values = replies(&hub.conflicts(&place));
+        Conflict { id: None, kind: SIBLINGS, path: text_of(&place).into(), values, writers: Vec::new() }
+    };
+    hub.paths_with_conflicts().into_iter().map(at_place).collect()
 }

@@ -7,6 +7,7 @@ use replica::{
     Answer, ByteString, Capabilities, CellKind, KeyHash, Namespace, Operation, PARTITIONS, PartitionId, Request,
 };
 
+use crate::acl::{Access, User};
 use crate::command::data::key_pages;
 use crate::command::data::keys::{HASH_BITS, after_catch_up, key_count_in, keys_in};
 use crate::command::limits::check_pattern;
@@ -34,7 +35,7 @@ const MIN_COUNTED_PARTITIONS: usize = 8;
 pub(crate) enum KeyFilter {
     /// Those that `EXISTS` counts.
     Present,
-    /// Those with siblings or several types.
+    /// Those with conflicts that the user may read.
     Conflicts,
     /// The present ones, and streams of an earlier release that have consumer groups but no entries.
     All,
@@ -67,6 +68,7 @@ struct KeyScan {
     kind: Option<String>,
     count: u32,
     filter: KeyFilter,
+    user: Arc<User>,
     matches: Vec<Vec<u8>>,
 }
 
@@ -131,6 +133,7 @@ impl KeyScan {
             kind: None,
             count: 10,
             filter,
+            user: Arc::clone(&session.user),
             matches: Vec::new(),
         };
         for at in (2..arguments.len()).step_by(2) {
@@ -253,6 +256,9 @@ impl KeyScan {
         let own_keys = keys.iter().filter(|(name, _)| Namespace::split(&name.0).0 == self.database).count();
         (self.own_keys, self.foreign_keys) = (self.own_keys + own_keys, self.foreign_keys + keys.len() - own_keys);
         for (key, kind) in keys_in((self.database, partition), keys, node) {
+            if self.filter == KeyFilter::Conflicts && !self.user.may_access(&key, Access::READ) {
+                continue;
+            }
             let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key));
             if matches && self.kind.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name(kind))) {
                 self.matches.push(key);

@@ -1,0 +1,75 @@
+// Shows and resolves the conflicts of a key of any type. It uses the functions of page.js, which calls it.
+/* global ask, change, command, element, shown, SIBLINGS_SHOWN, table */
+"use strict";
+
+const CONFLICTS_PER_PAGE = 50;
+
+/** For each other kind than siblings: its cause, and the labels of its first and its other values. */
+const KINDS = {
+  "types": ["was written concurrently as several types", "keep this type", "keep this type"],
+  "removed-member": ["was removed while it was edited", "keep this one", "remove it"],
+  "removed-element": ["has an element that was removed while it was edited", "dismiss", "restore"],
+  "text": ["has edits that overlap", "keep this one", "restore this one"],
+  "record": ["was edited while another record took its place", "keep this one", "restore this one"],
+  "move": ["had another destination too", "leave it here", "move it here"],
+};
+
+function resolveButton(key, label, ...how) {
+  return element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, ...how)) }, label);
+}
+
+function conflictElements(key, type, { id, kind, path, values, nodes, times }) {
+  const [cause, ...labels] = KINDS[kind] ?? [`has ${values.length} siblings from concurrent writes`, "keep this one", "keep this one"];
+  let place = type === "list" ? `Element ${path}` : shown(path);
+  if (kind === "types" || type === "string") place = "The key";
+  const card = (value, index) => {
+    const text = kind === "removed-element" && index === 0 ? "(removed)" : shown(value);
+    const writer = nodes ? `, by ${nodes[index]} at ${new Date(times[index]).toLocaleString()}` : "";
+    const button = id ? resolveButton(key, labels[Math.min(index, 1)], "PICK", index + 1, "CONFLICT", id) : null;
+    return element("div", { class: "sibling" }, element("pre", {}, text),
+      element("p", { class: "quiet" }, `${index === 0 ? "shown" : "hidden"}${writer} `, button));
+  };
+  const parts = [element("p", { class: "warn" }, `${place} ${cause}.`), ...values.slice(0, SIBLINGS_SHOWN).map(card)];
+  if (values.length > SIBLINGS_SHOWN) parts.push(element("p", { class: "quiet" }, `and ${values.length - SIBLINGS_SHOWN} more`));
+  return parts;
+}
+
+/** Returns buttons that resolve all conflicts of the key in one way. */
+function policyButtons(key, conflicts) {
+  const nodes = [...new Set(conflicts.flatMap((conflict) => conflict.nodes ?? []))].sort();
+  const buttons = [
+    resolveButton(key, "what shows", "LWW"), resolveButton(key, "the least", "MIN"), resolveButton(key, "the greatest", "MAX"),
+    ...nodes.map((node) => resolveButton(key, `that of node ${node}`, "NODE", node)),
+  ];
+  return element("p", {}, "Of every conflict, keep", ...buttons.flatMap((button) => [" ", button]));
+}
+
+/** Returns the elements for a page of a key's conflicts, and a button for the next page. */
+async function conflictsOf(key, cursor = "0") {
+  const page = await command("DOT.GET", key, "CURSOR", cursor, "COUNT", CONFLICTS_PER_PAGE);
+  const parts = page.conflicts.flatMap((conflict) => conflictElements(key, page.type, conflict));
+  if (cursor === "0" && page.conflicts.length > 1 && page.conflicts[0].id) parts.unshift(policyButtons(key, page.conflicts));
+  if (page.contents.length) parts.push(table(page.contents.map((row) => ({ ...row, at: new Date(row.at).toLocaleString() }))));
+  if (page.cursor !== "0") {
+    const more = element("button", { type: "button" }, "show more");
+    more.addEventListener("click", async () => {
+      more.replaceWith(...await conflictsOf(key, page.cursor).catch((error) => [element("p", { class: "bad" }, error.message)]));
+    }, { once: true });
+    parts.push(more);
+  }
+  return parts;
+}
+
+/** Returns the keys with conflicts between two cursors of a scan. */
+async function keysWithConflicts(matching, from, to) {
+  const keys = new Set();
+  let cursor = from;
+  do {
+    const { body } = await ask(`kv?${new URLSearchParams({ matching, cursor, conflicts: "true", count: "1000" })}`);
+    for (const key of body.keys) keys.add(shown(key));
+    cursor = String(body.cursor);
+  } while (cursor !== "0" && (to === "0" || Number(cursor) < Number(to)));
+  return keys;
+}
+
+Object.assign(globalThis, { conflictsOf, keysWithConflicts });

@@ -1,0 +1,95 @@
+//! The task that counts the keys with conflicts, and reports their number to the peers and the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use replica::{Answer, KeyHash, PartitionId, Quorum, Request};
+use tokio::time::{Instant, sleep};
+
+use super::{Task, every};
+use crate::command::data::key_pages::{conflicts_operation, decode_page};
+use crate::node::Node;
+use crate::peer::PeerFrame;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Clients wait while a page is read.
+const PAGE_KEYS: u32 = 16;
+/// The task rests this many times as long as a count has taken.
+const REST_FACTOR: u32 = 50;
+const MAX_REST: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(task: Task) {
+    tokio::join!(count(&task), report(&task.node));
+}
+
+async fn count(task: &Task) {
+    let node = &*task.node;
+    loop {
+        task.start_round();
+        let began = Instant::now();
+        let mut counts = BTreeMap::new();
+        // A count fails while coordinators change. The last one stands until then.
+        if let Some(found) = count_coordinated(node).await {
+            counts = found;
+            node.conflicts.set(node.id, counts.values().sum());
+        }
+        task.finish_round(None);
+        let rest_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(MAX_REST);
+        loop {
+            sleep(INTERVAL).await;
+            // A client's listing may have found a partition free of conflicts meanwhile.
+            let candidates = node.conflicts.candidates();
+            if counts.extract_if(.., |partition, _| !candidates.contains(partition)).count() > 0 {
+                node.conflicts.set(node.id, counts.values().sum());
+            }
+            if Instant::now() >= rest_until {
+                break;
+            }
+        }
+    }
+}
+
+async fn count_coordinated(node: &Node) -> Option<BTreeMap<PartitionId, u64>> {
+    let view = node.view();
+    let mut counts = BTreeMap::new();
+    for partition in node.conflicts.candidates() {
+        if view.coordinator(partition) != Some(node.id) {
+            continue;
+        }
+        let mut cursor = Some(KeyHash(0));
+        while let Some(from) = cursor {
+            let request = Request::new(partition, Vec::new(), conflicts_operation(from, PAGE_KEYS));
+            let Answer::Found(found) = node.ask(Request { quorum: Quorum::of(1), ..request }).await else {
+                return None;
+            };
+            let (keys, next) = decode_page(&found).ok()?;
+            let own_keys = keys.iter().filter(|(key, _)| !node.slots.is_leftover(&key.0, partition));
+            *counts.entry(partition).or_default() += own_keys.count() as u64;
+            cursor = next;
+        }
+    }
+    Some(counts)
+}
+
+async fn report(node: &Node) {
+    let mut ticks = every(INTERVAL);
+    let mut logged = 0;
+    let mut next_warning = Instant::now();
+    loop {
+        ticks.tick().await;
+        let frame = PeerFrame::Conflicts(node.conflicts.of(node.id));
+        for peer in node.view().alive.iter().filter(|peer| **peer != node.id) {
+            node.peers.send(*peer, &frame);
+        }
+        let total = node.conflict_keys();
+        if total > logged && Instant::now() >= next_warning {
+            tracing::warn!("keys with conflicts: {total}; `dotted conflicts` shows and resolves them");
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            logged = total;
+        } else if total == 0 && logged > 0 {
+            tracing::info!("no key has conflicts any more");
+            logged = 0;
+        }
+    }
+}

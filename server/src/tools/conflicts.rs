@@ -1,0 +1,123 @@
+//! `dotted conflicts`: sums up, prints and resolves the conflicts of many keys.
+
+mod output;
+mod read;
+mod resolve;
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+use crate::command::dot::conflicts::policy::Policy;
+use crate::error::Error;
+use crate::tools::client::ServerOptions;
+use crate::tools::conflicts::output::Summary;
+use crate::tools::progress;
+use crate::tools::table::print;
+
+/// The flags of `dotted conflicts`.
+#[derive(Args, Clone, Debug)]
+#[non_exhaustive]
+pub struct ConflictsOptions {
+    /// Only the keys that match this pattern, as in SCAN.
+    #[arg(long, alias = "match", value_name = "PATTERN", default_value = "*")]
+    matching: String,
+    /// Print each conflict with its values.
+    #[arg(long)]
+    list: bool,
+    /// Print each conflict as a line of JSON. Everything else goes to standard error.
+    #[arg(long, conflicts_with = "list")]
+    json: bool,
+    /// Plan to resolve each conflict by keeping this value.
+    #[arg(long, group = "policy")]
+    keep: Option<Keep>,
+    /// Plan to keep the value that one of these nodes has written.
+    #[arg(long, group = "policy", value_name = "NAME,..", value_delimiter = ',')]
+    keep_node: Vec<String>,
+    /// Execute the plan.
+    #[arg(long, requires = "policy")]
+    yes: bool,
+    /// Write each conflict to this new file as a line of JSON, before it is resolved.
+    #[arg(long, value_name = "FILE", requires = "policy")]
+    save: Option<PathBuf>,
+    #[command(flatten)]
+    server: ServerOptions,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Keep {
+    /// The value that plain reads show already.
+    Latest,
+    /// The least number, or else the first in byte order.
+    Least,
+    /// The greatest number, or else the last in byte order.
+    Greatest,
+}
+
+impl ConflictsOptions {
+    fn policy(&self) -> Option<Policy> {
+        match self.keep {
+            Some(Keep::Latest) => Some(Policy::Latest),
+            Some(Keep::Least) => Some(Policy::Least),
+            Some(Keep::Greatest) => Some(Policy::Greatest),
+            None if self.keep_node.is_empty() => None,
+            None => Some(Policy::Nodes(self.keep_node.clone())),
+        }
+    }
+
+    fn report(&self, text: &str) {
+        if self.json {
+            eprintln!("{text}");
+        } else {
+            print(format_args!("{text}\n"));
+        }
+    }
+}
+
+/// Shows the conflicts of the keys that the user may read, and resolves them if asked to.
+///
+/// # Errors
+/// [`Error::Unreachable`], [`Error::Answer`] and [`Error::File`]; [`Error::NotWell`] if a part of the plan has failed.
+pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
+    let mut client = options.server.connect()?;
+    client.enable_retries();
+    let databases = read::databases(&mut client, options.server.node.database)?;
+    let listed = read::list(&mut client, &databases, &options.matching)?;
+    let policy = options.policy();
+    let mut summary = Summary::default();
+    let bar = progress::bar(listed.len() as u64, "{pos} of {len} keys read");
+    for batch in read::batches(&listed) {
+        for key in read::conflicts_of(&mut client, batch)? {
+            summary.add(&key, policy.as_ref());
+            if options.json {
+                bar.suspend(|| print(output::json_lines(&key, policy.as_ref())));
+            } else if options.list {
+                bar.suspend(|| print(output::text(&key, policy.as_ref())));
+            }
+        }
+        bar.inc(batch.len() as u64);
+    }
+    bar.finish_and_clear();
+    options.report(&summary.table());
+    let Some(policy) = policy else { return Ok(()) };
+    options.report(&summary.plan());
+    if !summary.has_work() {
+        return Ok(());
+    }
+    if !options.yes {
+        options.report(
+            "nothing was changed: add --yes to execute this plan, and --save FILE to keep the discarded values",
+        );
+        return Ok(());
+    }
+    let outcome = resolve::resolve(&mut client, &listed, &policy, options.save.as_deref())?;
+    options.report(&format!("conflicts resolved: {}", outcome.resolved));
+    let remaining = read::list(&mut client, &databases, &options.matching)?;
+    options.report(&format!("matching keys that still have conflicts: {}", remaining.len()));
+    match outcome.failures.first() {
+        Some(first) => {
+            Err(Error::NotWell(format!("conflicts not resolved: {}, such as {first}", outcome.failures.len())))
+        }
+        None => Ok(()),
+    }
+}

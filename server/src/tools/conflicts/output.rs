@@ -1,0 +1,214 @@
+//! Formats conflicts: as a summary, as text, and as JSON lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, UNIX_EPOCH};
+
+use indicatif::HumanDuration;
+use redis_protocol::resp2::types::OwnedFrame;
+use serde_json::{Value, json};
+
+use crate::cold;
+use crate::command::dot::conflicts::TYPES;
+use crate::command::dot::conflicts::policy::Policy;
+use crate::http::json::text as json_text;
+use crate::tools::client::{bytes, field, named};
+use crate::tools::conflicts::read::{Conflict, KeyConflicts};
+use crate::tools::table::Table;
+
+const SHOWN_ROWS: usize = 30;
+const SHOWN_CONTENTS: usize = 10;
+const SHOWN_BYTES: usize = 200;
+
+/// Returns the start of a user's bytes in a form that a terminal does not interpret.
+fn escaped(text: &[u8]) -> String {
+    let mut shown = String::new();
+    for chunk in text[..text.len().min(SHOWN_BYTES)].utf8_chunks() {
+        shown.extend(chunk.valid().escape_debug());
+        shown += &chunk.invalid().escape_ascii().to_string();
+    }
+    if text.len() > SHOWN_BYTES {
+        shown += &format!(".. ({} bytes)", text.len());
+    }
+    shown
+}
+
+pub(super) fn quoted(text: &[u8]) -> String {
+    format!("\"{}\"", escaped(text))
+}
+
+fn value_text(value: &OwnedFrame) -> String {
+    match value {
+        OwnedFrame::Array(fields) => fields.iter().map(value_text).collect::<Vec<_>>().join(" "),
+        other => quoted(bytes(other)),
+    }
+}
+
+fn value_json(value: &OwnedFrame) -> Value {
+    match value {
+        OwnedFrame::Array(fields) => fields.iter().map(value_json).collect(),
+        OwnedFrame::Integer(number) => Value::from(*number),
+        other => json_text(bytes(other)),
+    }
+}
+
+fn writer_text(conflict: &Conflict, index: usize) -> String {
+    let (Some(node), Some(at_ms)) = (conflict.nodes.get(index), conflict.times_ms.get(index)) else {
+        return String::new();
+    };
+    let age = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_millis(at_ms.unsigned_abs()));
+    format!("  by {}, {} ago", escaped(node.as_bytes()), HumanDuration(age))
+}
+
+pub(super) fn text(key: &KeyConflicts, policy: Option<&Policy>) -> String {
+    let mut lines = vec![format!("{} ({}, database {})", quoted(&key.name.key), key.type_name, key.name.database)];
+    for (conflict, choice) in key.choices(policy) {
+        let place = if conflict.path.is_empty() { String::new() } else { format!(" at {}", quoted(&conflict.path)) };
+        let id = if conflict.id.is_empty() {
+            "only a device can resolve it".to_owned()
+        } else {
+            format!("id {}", conflict.id)
+        };
+        lines.push(format!("  {}{place}, {id}", conflict.kind));
+        for (index, value) in conflict.values.iter().enumerate() {
+            let role = match choice {
+                Some(kept) if kept == index => "keep",
+                Some(_) => "discard",
+                None if index == 0 => "shown",
+                None => "hidden",
+            };
+            lines.push(format!("    {role:<8}{}{}", value_text(value), writer_text(conflict, index)));
+        }
+    }
+    for content in key.contents.iter().take(SHOWN_CONTENTS) {
+        let [path, value] = ["path", "value"].map(|name| named(content, name).map(value_text).unwrap_or_default());
+        let place = if path == quoted(b"") || path == value { String::new() } else { format!(" at {path}") };
+        lines.push(format!("  the {} has {value}{place}", field(content, "type")));
+    }
+    if key.contents.len() > SHOWN_CONTENTS {
+        lines.push(format!("  and {} more values, which --json prints", key.contents.len() - SHOWN_CONTENTS));
+    }
+    lines.join("\n") + "\n"
+}
+
+pub(super) fn json_line(key: &KeyConflicts, conflict: &Conflict, choice: Option<usize>) -> String {
+    let mut line = json!({
+        "db": key.name.database,
+        "key": json_text(&key.name.key),
+        "type": key.type_name,
+        "id": if conflict.id.is_empty() { None } else { Some(&conflict.id) },
+        "kind": conflict.kind,
+        "path": json_text(&conflict.path),
+        "values": conflict.values.iter().map(value_json).collect::<Value>(),
+        "nodes": conflict.nodes,
+        "times": conflict.times_ms,
+    });
+    if conflict.kind == TYPES {
+        let object = |content: &OwnedFrame| -> Value {
+            let names = ["type", "path", "value", "node", "at"].into_iter();
+            names.map(|name| (name, named(content, name).map(value_json))).collect()
+        };
+        line["contents"] = key.contents.iter().map(object).collect();
+    }
+    if let Some(index) = choice {
+        line["pick"] = (index + 1).into();
+    }
+    format!("{line}\n")
+}
+
+pub(super) fn json_lines(key: &KeyConflicts, policy: Option<&Policy>) -> String {
+    key.choices(policy).into_iter().map(|(conflict, choice)| json_line(key, conflict, choice)).collect()
+}
+
+#[derive(Default)]
+struct Counts {
+    keys: usize,
+    conflicts: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Summary {
+    /// By database, prefix and type.
+    groups: BTreeMap<[String; 3], Counts>,
+    nodes: BTreeSet<String>,
+    planned: usize,
+    /// The planned conflicts of which a hidden value is kept.
+    changing: usize,
+    discarded_values: usize,
+    skipped: usize,
+}
+
+/// Returns a key up to its first colon or slash, or else up to its first digit.
+fn prefix_of(key: &[u8]) -> String {
+    let separator = key.iter().position(|byte| b":/".contains(byte)).map(|at| at + 1);
+    match separator.or_else(|| key.iter().position(u8::is_ascii_digit)) {
+        Some(end) => escaped(&key[..end]) + "*",
+        None => escaped(key),
+    }
+}
+
+impl Summary {
+    pub(super) fn add(&mut self, key: &KeyConflicts, policy: Option<&Policy>) {
+        let all = key.choices(None);
+        let types = match all.first() {
+            Some((first, _)) if first.kind == TYPES => {
+                first.values.iter().map(|name| escaped(bytes(name))).collect::<Vec<_>>().join("+")
+            }
+            _ => key.type_name.clone(),
+        };
+        let group = self.groups.entry([key.name.database.to_string(), prefix_of(&key.name.key), types]).or_default();
+        group.keys += 1;
+        group.conflicts += all.len();
+        for (conflict, choice) in key.choices(policy) {
+            self.nodes.extend(conflict.nodes.iter().map(|node| escaped(node.as_bytes())));
+            if let Some(index) = choice {
+                self.planned += 1;
+                self.changing += usize::from(index > 0);
+                self.discarded_values += match conflict.values.get(index) {
+                    Some(kept) if conflict.kind == TYPES => {
+                        key.contents.iter().filter(|it| named(it, "type") != Some(kept)).count()
+                    }
+                    _ => conflict.values.len().saturating_sub(1),
+                };
+            } else {
+                self.skipped += 1;
+            }
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.planned > 0
+    }
+
+    pub(super) fn table(&self) -> String {
+        if self.groups.is_empty() {
+            return "no conflicts".to_owned();
+        }
+        let mut groups: Vec<_> = self.groups.iter().collect();
+        cold::sort_by(&mut groups, &|one, other| other.1.keys.cmp(&one.1.keys).then(one.0.cmp(other.0)));
+        let mut table = Table::new(["DB", "PREFIX", "TYPE", "KEYS", "CONFLICTS"]);
+        for (names, counts) in groups.iter().take(SHOWN_ROWS) {
+            let [database, prefix, types] = (*names).clone();
+            table.row([database, prefix, types, counts.keys.to_string(), counts.conflicts.to_string()]);
+        }
+        let mut text = table.to_string();
+        if groups.len() > SHOWN_ROWS {
+            text += &format!("and {} more rows\n", groups.len() - SHOWN_ROWS);
+        }
+        text += &format!("keys with conflicts: {}", self.groups.values().map(|counts| counts.keys).sum::<usize>());
+        if !self.nodes.is_empty() {
+            text += &format!(", written by {}", Vec::from_iter(self.nodes.iter().cloned()).join(", "));
+        }
+        text
+    }
+
+    pub(super) fn plan(&self) -> String {
+        let Self { planned, changing, discarded_values, skipped, .. } = self;
+        let mut text = format!(
+            "plan: conflicts to resolve: {planned}; values to discard: {discarded_values}; reads that change: {changing}"
+        );
+        if *skipped > 0 {
+            text += &format!("\nconflicts that this policy does not apply to, which stay: {skipped}");
+        }
+        text
+    }
+}

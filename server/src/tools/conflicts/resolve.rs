@@ -1,0 +1,103 @@
+//! Resolves conflicts by their ids, so that no value is discarded that was not read and saved.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::command::dot::conflicts::policy::Policy;
+use crate::error::Error;
+use crate::tools::client::{Argv, Client, argv};
+use crate::tools::conflicts::output::{json_line, quoted};
+use crate::tools::conflicts::read::{KeyName, batches, conflicts_of};
+use crate::tools::progress;
+
+/// A key is read again after it was resolved: its values may have changed, or a hidden type may have conflicts of its own.
+const MAX_ROUNDS: usize = 4;
+const PIPELINE_COMMANDS: usize = 200;
+
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) resolved: usize,
+    pub(super) failures: Vec<String>,
+}
+
+/// The file of `--save`.
+struct SaveFile<'p> {
+    path: &'p Path,
+    file: File,
+}
+
+impl<'p> SaveFile<'p> {
+    /// An existing file may have the only copy of earlier values, so it is refused.
+    fn create(path: &'p Path) -> Result<Self, Error> {
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        Ok(Self { path, file: file.map_err(|why| Error::File(path.to_owned(), why))? })
+    }
+
+    fn append(&mut self, lines: &str) -> Result<(), Error> {
+        let written = self.file.write_all(lines.as_bytes()).and_then(|()| self.file.sync_data());
+        written.map_err(|why| Error::File(self.path.to_owned(), why))
+    }
+}
+
+pub(super) fn resolve(
+    client: &mut Client,
+    listed: &[KeyName],
+    policy: &Policy,
+    save: Option<&Path>,
+) -> Result<Outcome, Error> {
+    let mut file = save.map(SaveFile::create).transpose()?;
+    let mut outcome = Outcome::default();
+    let bar = progress::bar(listed.len() as u64, "{pos} of {len} keys resolved, {eta} left");
+    for batch in batches(listed) {
+        let mut saved_ids = BTreeSet::new();
+        let mut failures = Vec::new();
+        for _ in 0..MAX_ROUNDS {
+            let mut commands = Vec::new();
+            let mut lines = String::new();
+            for key in conflicts_of(client, batch)? {
+                for (conflict, choice) in key.choices(Some(policy)) {
+                    let Some(index) = choice else { continue };
+                    commands.push(pick_command(&key.name, index, &conflict.id));
+                    if file.is_some() && saved_ids.insert((key.name.clone(), conflict.id.clone())) {
+                        lines += &json_line(&key, conflict, choice);
+                    }
+                }
+            }
+            failures.clear();
+            if commands.is_empty() {
+                break;
+            }
+            if let Some(file) = &mut file {
+                file.append(&lines)?;
+            }
+            failures = execute(client, &commands)?;
+            outcome.resolved += commands.len() - failures.len();
+        }
+        outcome.failures.extend(failures);
+        bar.inc(batch.len() as u64);
+    }
+    bar.finish_and_clear();
+    Ok(outcome)
+}
+
+fn pick_command(name: &KeyName, index: usize, id: &str) -> Argv {
+    argv([&b"DOT.RESOLVE"[..], &name.key, b"PICK", (index + 1).to_string().as_bytes(), b"CONFLICT", id.as_bytes()])
+}
+
+/// Returns the key and the error of each command that is refused.
+fn execute(client: &mut Client, commands: &[Argv]) -> Result<Vec<String>, Error> {
+    let mut failures = Vec::new();
+    for commands in commands.chunks(PIPELINE_COMMANDS) {
+        for (command, reply) in commands.iter().zip(client.pipeline_once(commands)?) {
+            if let OwnedFrame::Error(why) = reply {
+                failures.push(format!("{}: {why}", quoted(&command[1])));
+            }
+        }
+    }
+    Ok(failures)
+}
