@@ -76,12 +76,26 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         });
         println!("costs-capped-stream-{length}\t{ours:.1} us\t{theirs:.1} us\t{:.2}", ours / theirs);
     }
+    if chosen.has("costs-conflicts") {
+        let (_server, port, _) = dotted(&directory.join("conflicts"), &["--durability", "interval"]);
+        list_conflicts(port);
+    }
     if chosen.has("costs-disk-after-flushall") {
         disk_after_flush(&directory.join("flush"));
     }
     if chosen.has("costs-beyond-memory") {
         beyond_memory(start("beyond"), &directory.join("beyond/dotted"));
     }
+}
+
+/// Lists ten conflicts among a million keys, beside a search that reads every key.
+fn list_conflicts(port: u16) {
+    let client = &mut connect(port);
+    repeat(client, &["SET s# value", "HSET h# field value", "ZADD z# 1 member", "JSON.SET j# $ {}"], 0..ELEMENTS / 4);
+    repeat(client, &["DOT.SET s# - other", "DOT.SET h# - other FIELD field"], 0..5);
+    let [listing, search] =
+        ["DOT.CONFLICTS 0 COUNT 100", "KEYS none*"].map(|command| time_with_reader(port, command).0);
+    println!("costs-conflicts\t{listing:.1?}\t{search:.1?}\t{:.3}", listing.div_duration_f64(search));
 }
 
 /// Runs the commands once for each number, pipelined.

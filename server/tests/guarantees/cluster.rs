@@ -387,7 +387,10 @@ impl Cluster {
                 Event::Peer(_, message) => message.is_request(),
                 _ => false,
             };
-            if self.is_request {
+            // An owner that reads its own copy asks for the coordinator's clock, and uses its time.
+            let is_clock_query = matches!(&event, Event::Peer(from, Message::Bundle(bundle))
+                if bundle.to_messages(*from).iter().any(|message| matches!(message, Message::Fetch(..))));
+            if self.is_request || (is_clock_query && self.owners(node).first() == Some(&node)) {
                 self.coordinator = node;
                 self.times_ms.push(self.now_ms);
             }
@@ -577,7 +580,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a command at a node. `<context>` is that of a `DOT.GET` just before, `<other>` the database that is not selected,
+    /// Runs a command at a node. `<context>` and `<conflict>` are those of a `DOT.GET` just before, `<other>` the database that is not selected,
     /// and `<dump>` a dump of the string `restored`.
     pub fn run(&mut self, node: usize, command: &str) -> Outcome {
         let words: Vec<&str> = command.split(' ').collect();
@@ -586,6 +589,10 @@ impl Cluster {
                 Reply::Map(pairs) if pairs[0].1 != Reply::Null => flatten(pairs[0].1.clone()).concat().into(),
                 _ => "-".into(),
             },
+            "<conflict>" => {
+                let shown = flatten(self.reply(node, &[], &["DOT.GET".into(), words[1].into()]));
+                shown.windows(2).find(|two| two[0] == "id").map_or("none", |two| &two[1]).into()
+            }
             "<other>" => (1 - self.database).to_string().into(),
             "<dump>" => Dump { contents: Contents::String("restored".into()), deadline_ms: None }.to_bytes().into(),
             word => word.trim_matches('"').into(),

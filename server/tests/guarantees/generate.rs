@@ -49,7 +49,7 @@ const FAMILIES: [Family; 10] = [
         "l",
         "RPUSH @ $m; RPUSH @ $m $v; LPUSH @ $m $v; RPUSHX @ $m; LPUSHX @ $m; LPOP @; RPOP @; BLPOP @ 1; BRPOP @ 1; \
          LMPOP 1 @ LEFT; BLMPOP 1 1 @ RIGHT; LMOVE @ % LEFT RIGHT; BLMOVE @ % RIGHT RIGHT 1; RPOPLPUSH @ %; BRPOPLPUSH @ % 1; \
-         LSET @ 0 $v; LREM @ 0 $m; LTRIM @ 1 -1; LINSERT @ AFTER $m $v; SORT @ ALPHA STORE %",
+         LSET @ 0 $v; LSET @ 0 $v; LSET @ 0 $v; LREM @ 0 $m; LTRIM @ 1 -1; LINSERT @ AFTER $m $v; SORT @ ALPHA STORE %",
         "LRANGE @ 0 -1; LLEN @",
     ),
     Family(
@@ -83,7 +83,9 @@ const FAMILIES: [Family; 10] = [
 const MIXED: usize = 7;
 
 const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PEXPIREAT @ $T; EXPIREAT @ $S; PERSIST @; DEL @; \
-                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ <other>";
+                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ <other>; DOT.RESOLVE @ LWW";
+
+const RESOLUTIONS: &str = "DOT.RESOLVE @ LWW; DOT.RESOLVE @ RESTORE <conflict>";
 
 /// Iterates over the keys of all scenarios, without their tag.
 pub fn key_names() -> impl Iterator<Item = String> {
@@ -213,8 +215,14 @@ impl Generator {
         families.dedup();
         for (family, key) in families.iter().flat_map(|family| [(*family, 0), (*family, 1)]) {
             let reads = FAMILIES[family].2.split("; ").filter(|read| !read.starts_with("XREADGROUP"));
-            reads.chain(["DOT.TYPES @", "PEXPIRETIME @"]).for_each(|read| self.push(node, read, family, key));
+            let reads = reads.chain(["DOT.TYPES @", "PEXPIRETIME @", "DOT.GET @ CURSOR 0"]);
+            reads.clone().for_each(|read| self.push(node, read, family, key));
+            if self.rng.u8(..3) == 0 {
+                let resolution = pick(&mut self.rng, RESOLUTIONS);
+                [resolution].into_iter().chain(reads).for_each(|command| self.push(node, command, family, key));
+            }
         }
+        self.push(node, "DOT.CONFLICTS 0 COUNT 1000", 0, 0);
         self.push(node, "DBSIZE", 0, 0);
     }
 }

@@ -80,7 +80,9 @@ impl World for Nodes {
             }
             (Some(_), other) => unreachable!("a backend sets the whole document, and cannot {other:?}"),
         };
+        let had_conflicts = !conflicts(&mut self.cluster, node).is_empty();
         let reply = self.cluster.run(node, &command).reply;
+        assert!(had_conflicts || conflicts(&mut self.cluster, node).is_empty(), "the index would miss {command}");
         assert!(!reply[0].starts_with('-'), "{command}: {reply:?}");
     }
 
@@ -108,6 +110,16 @@ impl World for Nodes {
     }
 }
 
+fn assert_lww_ends_all_conflicts(nodes: &mut Nodes) {
+    let is_listed = |cluster: &mut Cluster| cluster.run(0, "DOT.CONFLICTS 0").reply == ["0", "k"];
+    assert_eq!(is_listed(&mut nodes.cluster), !conflicts(&mut nodes.cluster, 0).is_empty());
+    let before = value(&mut nodes.cluster, 0);
+    assert_eq!(nodes.cluster.run(0, "DOT.RESOLVE k LWW").reply, ["nil", "1"]);
+    nodes.settle();
+    assert_eq!(value(&mut nodes.cluster, 0), before);
+    assert!(!is_listed(&mut nodes.cluster) && conflicts(&mut nodes.cluster, 0).is_empty());
+}
+
 #[test]
 fn every_edit_through_a_cluster_shows_or_was_replaced_or_is_listed() {
     let run = |seed: u64| {
@@ -117,9 +129,12 @@ fn every_edit_through_a_cluster_shows_or_was_replaced_or_is_listed() {
         // The backends have no defaults, so a device creates the document.
         nodes.phones[0].device.edit(|root| root.key("currency").set("EUR")).unwrap();
         nodes.sync(0, 0);
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| Model::new(seed, Edits::All).run(&mut nodes)))
-            .err()
-            .map(|_| seed)
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            Model::new(seed, Edits::All).run(&mut nodes);
+            assert_lww_ends_all_conflicts(&mut nodes);
+        }))
+        .err()
+        .map(|_| seed)
     };
     assert_eq!(crate::in_parallel(seeds::range(300), 3, run), Vec::<u64>::new(), "the seeds that fail");
 }

@@ -353,16 +353,32 @@ impl Run {
 
 /// A reply without what the specification leaves open: contexts, dots and times.
 fn normalize(command: &str, reply: Vec<String>) -> Vec<String> {
-    let after = |name: &str| reply.windows(2).filter(|two| two[0] == name).map(|two| two[1].clone()).collect();
+    let end = reply.iter().position(|word| word == "conflicts").unwrap_or(reply.len());
+    let after = |name: &str| reply[..end].windows(2).filter(|two| two[0] == name).map(|two| two[1].clone()).collect();
     match command.split(' ').next().unwrap() {
         _ if reply.first().is_some_and(|first| first.starts_with("-") && first.parse::<f64>().is_err()) => reply,
+        "DOT.GET" if command.ends_with("CURSOR 0") => paths_and_values(reply),
         "DOT.GET" => after("value"),
+        "DOT.CONFLICTS" => normalize("KEYS", reply[1..].to_vec()),
         "XINFO" => after("lag"),
         "XPENDING" => reply[..1].to_vec(),
         "DOT.SET" | "DOT.DEL" | "DOT.RESOLVE" => reply[reply.len() - 1..].to_vec(),
         "KEYS" => reply.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().collect(),
         _ => reply,
     }
+}
+
+fn paths_and_values(mut page: Vec<String>) -> Vec<String> {
+    let mut is_inside = false;
+    page.retain(|word| {
+        match word.as_str() {
+            "path" | "value" | "values" => is_inside = true,
+            "node" | "nodes" => is_inside = false,
+            _ => return is_inside,
+        }
+        false
+    });
+    page
 }
 
 /// Sums of doubles may differ in their last digits.

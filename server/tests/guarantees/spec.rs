@@ -4,6 +4,7 @@
 //! what facts mean, `spec/expiry.rs` when they expire, and `spec/commands.rs` which each command makes and replaces.
 
 mod commands;
+mod conflicts;
 mod eviction;
 mod expiry;
 mod fields;

@@ -40,6 +40,7 @@ with sync_playwright() as playwright:
     expect(page.locator("#key")).to_contain_text("2 siblings")
     expect(page.locator("#key")).to_contain_text("preference list solo")
     assert page.locator("#key b").count() == 0, "a value became a part of the page"
+    expect(page.locator("#keys .conflict")).to_have_text(["bills", "binary", "cart", "profile"])
     keep(page, "siblings")
 
     page.locator(".sibling", has_text="milk").get_by_role("button", name="keep this one").click()
@@ -74,7 +75,18 @@ with sync_playwright() as playwright:
     page.locator("#keys button", has_text="visits").click()
     expect(page.locator("#key tr")).to_contain_text(["-0"])
     expect(page.locator("#key")).to_contain_text("signed-in")
-    page.get_by_label("only with siblings").check()
+    for cell in [["zset", "ann", "1", "2"], ["zset", "bob", "4", "3"], ["set", "<b>member"]]:
+        assert page.request.post(address + "command", data=["DOT.IMPORT", "mixed", *cell]).ok
+    page.goto(address + "#mixed")
+    expect(page.locator("#key")).to_contain_text("several types")
+    assert page.locator("#key b").count() == 0, "a value became a part of the page"
+    keep(page, "types")
+    page.locator(".sibling", has_text="zset").get_by_role("button").click()
+    page.get_by_role("button", name="the greatest").click()
+    expect(page.locator(".sibling")).to_have_count(0)
+    expect(page.locator("#key tr")).to_contain_text(["ann2", "bob4"])
+    expect(page.locator("#keys .conflict")).to_have_count(0)
+    page.get_by_label("only with conflicts").check()
     expect(page.locator("#keys")).to_contain_text("No keys.")
 
     page.request.post(address + "command", data=["DOT.BUCKET", "SET", "live:", "FEED", "1h"])

@@ -48,7 +48,7 @@ fn json_commands_reply_like_redis_json() {
         JSON.TOTEXT d $.b.* => nil 3
         JSON.TOTEXT d .b.s => 3
         JSON.STRLEN d .b.s => 3
-        DOT.RESOLVE d LWW => ERR a document is resolved by path..
+        DOT.RESOLVE d PICK 1 => ERR a document is resolved by path..
         JSON.STRLEN d .a => WRONGTYPE wrong type of path value - expected string but found number
         JSON.ARRAPPEND d $.l 4 [5] => 5
         JSON.ARRINSERT d .l -1 "i" => 6

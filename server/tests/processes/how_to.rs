@@ -5,7 +5,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Process, dotted_path, sibling_values, stdout_of, three_nodes, until_synced};
+use crate::conflicts::until_counted;
+use crate::support::{
+    Http, Process, dotted_path, sibling_values, stdout_of, three_nodes, three_nodes_with, until_synced,
+};
 
 const PAGE: &str = include_str!("../../../docs/how-to.md");
 
@@ -147,4 +150,27 @@ fn search_index_follows_a_bucket_through_a_deletion_and_a_flush() {
     let shell = Shell { folder: data.path(), ports: vec![("7001", &a), ("7002", &b), ("7003", &c)] };
     shell.save("Keep a search index in step", "python", "search.py");
     shell.check_transcript("Keep a search index in step");
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn ten_thousand_keys_go_from_the_alert_to_no_conflicts() {
+    let heading = "After a netsplit";
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, b, c] = three_nodes_with(data.path(), &["--http", "127.0.0.1:0"]);
+    let shell = Shell { folder: data.path(), ports: vec![("7001", &a), ("7002", &b)] };
+    let script = shell.with_real_ports(block(heading, "sh"));
+    stdout_of(&Command::new("sh").args(["-ec", &script]).output().expect("sh runs"));
+    until_synced(&[&a, &b, &c]);
+    until_counted(&a, 8_000);
+    a.until_logged("keys with conflicts: ");
+    assert!(Http::of(&a).get("/metrics").text().contains("\ndotted_conflict_keys 8000\n"));
+
+    shell.check_transcript(heading);
+    until_counted(&c, 0);
+    let reads =
+        ["GET cart:7", "HGET user:7 city", "ZSCORE score:7 player", "PFCOUNT visitors:7", "DOT.TYPES session:7"];
+    assert_eq!(reads.map(|read| c.client().run(read)), ["rome", "oslo", "90", "2", "string"]);
+    let saved = std::fs::read_to_string(data.path().join("discarded.jsonl")).expect("the file");
+    assert_eq!(saved.lines().filter(|line| line.contains("oslo")).count(), 4_000);
 }

@@ -23,6 +23,7 @@ mod commands;
 mod compaction;
 mod compat;
 mod configuration;
+mod conflicts;
 mod conformance;
 mod damage;
 mod dashboard;

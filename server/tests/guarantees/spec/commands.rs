@@ -35,7 +35,7 @@ fn first_key<'w>(words: &[&'w str]) -> &'w str {
 }
 
 /// The cell of a stream that has its last id and its greatest deleted id.
-const STATE: &str = "~";
+pub(super) const STATE: &str = "~";
 
 /// The middle of the positions of a list.
 const MIDDLE: i128 = 1 << 110;
@@ -213,6 +213,11 @@ impl Side<'_> {
             ["MOVE", key, _] => (self.copy(key, &in_other_database(key)), self.delete(key), one(1)).2,
             ["KEYS", _] => Ok(keys(self).into_iter().filter(|key| self.exists(key)).collect()),
             ["DBSIZE"] => one(keys(self).iter().filter(|key| self.exists(key)).count()),
+            ["DOT.CONFLICTS", ..] => Ok(keys(self).into_iter().filter(|key| self.has_conflict(key)).collect()),
+            ["DOT.GET", key, "CURSOR", "0"] => Ok(self.show_conflicts(key)),
+            ["DOT.GET", key] if self.has_conflict(key) && self.string(key).is_err() => Ok(Vec::new()),
+            ["DOT.RESOLVE", key, "LWW"] => self.keep_latest(key),
+            ["DOT.RESOLVE", key, "RESTORE", _] => self.restore_first(key),
             ["DOT.TYPES", key] => Ok(self.types(key).iter().map(|of| format!("{of:?}").to_lowercase()).collect()),
             ["EXPIRE", key, time] => self.expire_at(key, self.after(time, 1_000)),
             ["PEXPIRE", key, time] => self.expire_at(key, self.after(time, 1)),
@@ -313,7 +318,7 @@ impl Side<'_> {
                 self.write(key, |side| {
                     made = side.make(key, Type::String, "", Content::Value(text.to_owned(), WriteMode::Plain))
                 });
-                words.get(5).into_iter().for_each(|time| self.set_ttl_of(key, made, self.after(time, 1)));
+                words.get(5).into_iter().for_each(|time| self.set_ttl_of(key, made, Some(self.after(time, 1))));
                 one(siblings(self, key, Type::String, "").len())
             }
             ["DOT.DEL", key, _] => {
@@ -322,13 +327,10 @@ impl Side<'_> {
                 self.remove(key, Type::String, &[String::new()][..usize::from(is_read)]);
                 one(siblings(self, key, Type::String, "").len())
             }
-            ["DOT.RESOLVE", key, how] => {
-                let winner = self.string(key)?.ok_or("ERR")?;
-                let text = if how == "LWW" { winner } else { or(siblings(self, key, Type::String, "")) };
-                let own_ttl = self.ttl(key).filter(|_| how == "LWW");
-                self.put(key, Type::String, "", &text);
-                let made = self.cell(key, Type::String, "")[0].id;
-                (own_ttl.into_iter().for_each(|ms| self.set_ttl_of(key, made, ms)), one(1)).1
+            ["DOT.RESOLVE", key, "BITOR"] => {
+                self.string(key)?.ok_or("ERR")?;
+                self.put(key, Type::String, "", &or(siblings(self, key, Type::String, "")));
+                one(1)
             }
             ["DOT.IMPORT", key, "string", _, x, y] => {
                 self.write(key, |side| {

@@ -130,9 +130,9 @@ impl Side<'_> {
     }
 
     /// The TTL of one sibling that was just written.
-    pub(super) fn set_ttl_of(&mut self, key: &str, value: Id, ms: u64) {
+    pub(super) fn set_ttl_of(&mut self, key: &str, value: Id, ms: Option<u64>) {
         self.replace_ttls(key, |ttl| ttl.values == [value]);
-        self.make_ttl(key, Some(ms), vec![value], Scope::Values);
+        self.make_ttl(key, ms, vec![value], Scope::Values);
     }
 
     /// A write first removes what has expired. A new value keeps the longest TTL of those it replaces, and
