@@ -503,7 +503,7 @@ impl Cluster {
     pub fn ask(&mut self, node: usize, request: Request) -> Answer {
         let answer = self.submit(node, vec![request]).remove(0);
         let is_of_move = |change: &Change| change.place.key().is_some_and(|key| key.ends_with(b"\0moves"));
-        self.batches.retain(|batch| !batch.changes.iter().any(is_of_move));
+        self.batches.retain(|batch| batch.is_sweep && !batch.changes.iter().any(is_of_move));
         answer
     }
 

@@ -14,7 +14,8 @@ pub fn plain(from: NodeId, message: &Message) -> Vec<Message> {
     if let Message::Bundle(bundle) = message {
         return bundle.to_messages(from).iter().flat_map(|message| plain(from, message)).collect();
     }
-    Vec::from_iter(message.understood(Capabilities(2 * Capabilities::DOCUMENTS.0 - 1)).map(Cow::into_owned))
+    let capabilities = Capabilities((2 * Capabilities::DOCUMENTS.0 - 1) | Capabilities::PATCHES.0);
+    Vec::from_iter(message.understood(capabilities).map(Cow::into_owned))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -42,7 +42,8 @@ struct Shoppers {
     set_once: Vec<Vec<u8>>,
     /// The keys whose second write is acknowledged, with their values.
     settled: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    fault: Option<String>,
+    /// The keys that had other values.
+    faults: BTreeMap<Vec<u8>, String>,
 }
 
 fn values(cell: &replica::CellState) -> impl Iterator<Item = Vec<u8>> {
@@ -53,7 +54,8 @@ impl Shoppers {
     fn expect(&mut self, key: &[u8], found: &[Vec<u8>]) {
         // Another zone's second write may not have seen the first.
         if self.workload != Workload::Zones && self.settled[key] != found {
-            self.fault = Some(format!("{} has {found:?}, not {:?}", key.escape_ascii(), self.settled[key]));
+            self.faults
+                .insert(key.to_vec(), format!("{} has {found:?}, not {:?}", key.escape_ascii(), self.settled[key]));
         }
     }
 }
@@ -108,7 +110,7 @@ impl Clients for Shoppers {
             self.expect(&key, &cell.into_iter().flat_map(values).collect::<Vec<_>>());
         }
         let note = owners[0].cells.keys().find(|(_, cell)| *cell != CellId::value());
-        self.fault.take().or(note.map(|note| format!("a cancellation is left: {note:?}")))
+        note.map(|note| format!("a cancellation is left: {note:?}"))
     }
 
     fn procedures(&self) -> Arc<dyn Procedures> {
@@ -143,6 +145,22 @@ fn check(served: &Served, sickness: Sickness, workload: Workload) -> Result<(), 
     Ok(())
 }
 
+/// After a long cut, the sick node's own clients are one side of a netsplit until its links have resumed. A peer may still
+/// acknowledge their last writes.
+fn check_values(served: &Served, sickness: Sickness, mut shoppers: Shoppers) -> Result<(), String> {
+    const RESUME_MS: u64 = 100;
+    if matches!(sickness, Sickness::Deaf | Sickness::Mute | Sickness::CutOff) {
+        let netsplit_ms = served.sick_ms.start + replica::SILENCE_MS..served.sick_ms.end + RESUME_MS;
+        for visit in served.visits.iter().filter(|visit| visit.is_at_sick_node && netsplit_ms.contains(&visit.sent_ms))
+        {
+            if matches!(visit.request.operation, Operation::Write(_)) {
+                shoppers.faults.remove(&visit.request.key);
+            }
+        }
+    }
+    shoppers.faults.into_values().next().map_or(Ok(()), Err)
+}
+
 fn describe(Visit { request, is_at_sick_node, sent_ms, answer, .. }: &Visit) -> String {
     let result = answer.as_ref().map(|(at_ms, answer)| match answer {
         Answer::Written(written) => format!("{at_ms}: {:?} {:?}", written.own.context.dots().next(), written.receipt),
@@ -171,10 +189,11 @@ fn assert_served(sicknesses: &[Sickness]) {
                     calm_ms: 5_000,
                     ..Plan::default()
                 };
-                let mut shoppers = Shoppers { workload, set_once: Vec::new(), settled: BTreeMap::new(), fault: None };
+                let mut shoppers =
+                    Shoppers { workload, set_once: Vec::new(), settled: BTreeMap::new(), faults: BTreeMap::new() };
                 let served = run_with_sick_node(seed, &plan, sickness, &mut shoppers);
                 assert!(served.violation.is_some() || served.visits.len() > 50);
-                if let Err(why) = check(&served, sickness, workload) {
+                if let Err(why) = check(&served, sickness, workload).and(check_values(&served, sickness, shoppers)) {
                     served.visits.iter().for_each(|visit| println!("{sickness:?} {workload:?} {}", describe(visit)));
                     faults.push(format!("seed {seed}, {sickness:?} in {:?}, {workload:?}: {why}", served.sick_ms));
                 }
