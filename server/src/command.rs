@@ -28,6 +28,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod authorize;
+pub(crate) mod conflict;
 pub(crate) mod data;
 mod direct;
 pub(crate) mod dispatch;

@@ -8,7 +8,7 @@ mod concurrency_limit;
 mod conflicts;
 mod guard;
 mod headers;
-pub(crate) mod json;
+mod json;
 mod keys;
 mod login;
 pub mod metrics;

@@ -51,6 +51,7 @@ pub mod error;
 pub mod glob;
 #[doc(hidden)]
 pub mod http;
+mod json_bytes;
 #[doc(hidden)]
 pub mod keyspace;
 #[doc(hidden)]

@@ -13,7 +13,6 @@ use crate::id::Cell;
 use crate::model::place::CellKind;
 use crate::operation::Failure;
 use crate::partition::Partition;
-use crate::partition::inspect::Page;
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 
@@ -122,7 +121,7 @@ impl Partition {
     ) -> Result<(Vec<KeyHash>, Option<KeyHash>), StoreError> {
         let mut hashes = Vec::<KeyHash>::new();
         if !self.is_conflict_index_complete() {
-            let (keys, next): Page = self.page_of(txn, (from, count), now_ms, &|key, record| {
+            let (keys, next) = self.page_of(txn, (from, count), now_ms, &|key, record| {
                 let may_conflict = is_candidate(record) || self.has_conflict(txn, key, record)?;
                 Ok(if may_conflict { record.kind() } else { None })
             })?;

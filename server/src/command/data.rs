@@ -4,6 +4,7 @@ pub(super) mod bits;
 pub(crate) mod blocking;
 pub(super) mod cells;
 mod comparisons;
+pub(super) mod conflicts;
 pub(super) mod copies;
 pub(super) mod expiry;
 pub(super) mod field_expiry;

@@ -4,7 +4,6 @@ pub(crate) mod anti_entropy;
 pub(super) mod buckets;
 pub(super) mod causal;
 pub(super) mod changes;
-pub(crate) mod conflicts;
 pub(super) mod coverage;
 pub(crate) mod devices;
 mod explain;

@@ -259,6 +259,8 @@ impl Command {
     pub(super) fn denies_oom(&self, arguments: &Arguments<'_>) -> bool {
         match subcommands::find_sub(self, arguments) {
             Some(sub) => sub.flags.contains(&"denyoom"),
+            // Keeping one of several values frees memory.
+            None if self.name == "DOT.RESOLVE" => arguments.is(2, "VALUE"),
             None => self.has(Flags::DENY_OOM) && self.keys != KeySpec::Scripted,
         }
     }

@@ -12,7 +12,7 @@ use super::commands::argv;
 use super::json;
 use super::keys::{QueryOptions, key_in, parse_query};
 use super::problem::{Problem, bad_request, not_found, problem, unless_error};
-use crate::command::dot::conflicts::NO_SUCH_CONFLICT;
+use crate::command::conflict::NO_SUCH_CONFLICT;
 use crate::resp::Reply;
 
 const PREFIX: &str = "/conflicts/";

@@ -4,15 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
+pub(super) use crate::json_bytes::text;
 use crate::resp::Reply;
-
-/// Converts bytes to a JSON string, or to `{"base64": ..}` if they are not UTF-8.
-pub(crate) fn text(bytes: &[u8]) -> Value {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Value::from(text),
-        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
-    }
-}
 
 /// 2^53. Above it a double cannot represent every integer, so parsing may have lost digits.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::command::dot::conflicts::policy::Policy;
+use crate::command::conflict::policy::Policy;
 use crate::error::Error;
 use crate::tools::client::ServerOptions;
 use crate::tools::conflicts::output::Summary;
@@ -105,9 +105,7 @@ pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
         return Ok(());
     }
     if !options.yes {
-        options.report(
-            "nothing was changed: add --yes to execute this plan, and --save FILE to keep the discarded values",
-        );
+        options.report("nothing was changed: add --yes to execute this plan");
         return Ok(());
     }
     let outcome = resolve::resolve(&mut client, &listed, &policy, options.save.as_deref())?;

@@ -92,6 +92,17 @@ fn pages_show_each_value_once_while_earlier_ones_are_resolved() {
 }
 
 #[test]
+fn full_node_resolves_unless_that_adds_a_value() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    run_all(&mut client, "DOT.IMPORT k hash f a b; DOT.IMPORT k zset m 1; CONFIG SET maxmemory 1");
+    client.until("SET other v", |reply| reply.starts_with("OOM"));
+    assert!(client.run("DOT.RESOLVE k VALUE c FIELD f").starts_with("OOM"));
+    client.run("DOT.RESOLVE k LWW");
+    assert!(listed(&mut client).is_empty());
+}
+
+#[test]
 fn user_sees_and_resolves_only_its_own_keys() {
     let node = in_memory(&["--http", "127.0.0.1:0"]);
     let mut admin = node.client();
@@ -152,6 +163,9 @@ fn conflicts_are_found_after_a_restart_and_resolved_with_a_node_down() {
     assert_eq!(client.run("XRANGE stream - +").matches("1-1").count(), 2);
     stdout_of(&tool(&b, "--keep-node a --yes"));
     assert_eq!(listed(&mut client), ["doc"]);
+    run_all(&mut client, "DOT.IMPORT doc set m");
+    assert_eq!(values_of(&client.run("DOT.GET doc"), "value"), [r#"{"n":2}"#, "1", "m"]);
+    run_all(&mut client, "DOT.RESOLVE doc TYPE ReJSON-RL");
     stdout_of(&tool(&b, "--keep least --yes"));
     for read in ["GET text", "HGET hash f", "ZSCORE zset m", "LINDEX list 1", "JSON.GET doc .n", "JSON.GET types"] {
         assert_eq!(client.run(read), "1", "{read}");

@@ -2,7 +2,7 @@
 
 use replica::{ByteString, CellKind, Failure, Found, KeyHash, Keys, Operation, Read};
 
-use crate::command::dot::conflicts::find::first_place;
+use crate::command::data::conflicts::first_place;
 use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;

@@ -1,6 +1,8 @@
 //! The commands that read and replace siblings with causal contexts: `DOT.GET`, `DOT.SET` and others.
 
+mod page;
 mod poll;
+mod resolve;
 
 use std::sync::Arc;
 
@@ -14,7 +16,6 @@ use crate::acl::Access;
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
-use crate::command::dot::conflicts::{page, resolve};
 use crate::command::dot::{explain, modes, named};
 use crate::command::limits::{check_member, check_name, check_value};
 use crate::command::requests::{call, read, read_first, read_on_keys, read_then, request, request_with};
@@ -359,16 +360,11 @@ fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
         expire_written(key, &written, expiry_ms, keys)?;
         keys.note(key, "expire");
     }
-    Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(written.siblings as i64)]))
+    Ok(Reply::Array(vec![seal(&written.own, (key, &cell), keys, node), Reply::Integer(written.siblings as i64)]))
 }
 
-pub(super) fn seal_written(
-    written: &replica::Written,
-    (key, cell): (&[u8], &CellId),
-    keys: &Keys<'_, '_>,
-    node: &Node,
-) -> Reply {
-    node.seals.seal(&written.own, &node.slots.token_name(keys.namespace().unwrap_or_default(), key), cell)
+fn seal(observed: &Observed, (key, cell): (&[u8], &CellId), keys: &Keys<'_, '_>, node: &Node) -> Reply {
+    node.seals.seal(observed, &node.slots.token_name(keys.namespace().unwrap_or_default(), key), cell)
 }
 
 /// Unseals the context that follows a command's key.
@@ -383,7 +379,7 @@ fn unseal(arguments: &Arguments<'_>, database: Namespace, cell: &CellId, node: &
 }
 
 /// Gives a TTL to the values of a string that a write has made. Other siblings keep theirs.
-pub(super) fn expire_written(
+fn expire_written(
     key: &[u8],
     written: &replica::Written,
     at_ms: u64,

@@ -407,6 +407,7 @@ async function contents(key) {
   by("keys").querySelector(`[data-key="${CSS.escape(shown(key))}"]`)?.classList.toggle("conflict", conflicts.length > 0);
   if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
   const about = [await life(key, type), ...conflicts];
+  if (conflicts.length && type !== "string") about.push(element("p", { class: "quiet" }, "Plain reads show:"));
   if (type === "ReJSON-RL") return [...about, ...await jsonDocument(key)];
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],

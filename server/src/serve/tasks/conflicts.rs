@@ -14,8 +14,9 @@ use crate::peer::PeerFrame;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Clients wait while a page is read.
 const PAGE_KEYS: u32 = 16;
-/// The task rests this many times as long as a count has taken.
+/// The task rests this many times as long as a count has taken, and less while the number changes.
 const REST_FACTOR: u32 = 50;
+const SHORT_REST_FACTOR: u32 = 4;
 const MAX_REST: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -28,6 +29,7 @@ async fn count(task: &Task) {
     loop {
         task.start_round();
         let began = Instant::now();
+        let before = node.conflicts.of(node.id);
         let mut counts = BTreeMap::new();
         // A count fails while coordinators change. The last one stands until then.
         if let Some(found) = count_coordinated(node).await {
@@ -35,7 +37,8 @@ async fn count(task: &Task) {
             node.conflicts.set(node.id, counts.values().sum());
         }
         task.finish_round(None);
-        let rest_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(MAX_REST);
+        let factor = if node.conflicts.of(node.id) == before { REST_FACTOR } else { SHORT_REST_FACTOR };
+        let rest_until = Instant::now() + (began.elapsed() * factor).min(MAX_REST);
         loop {
             sleep(INTERVAL).await;
             // A client's listing may have found a partition free of conflicts meanwhile.

@@ -8,9 +8,9 @@ use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
 use crate::cold;
-use crate::command::dot::conflicts::TYPES;
-use crate::command::dot::conflicts::policy::Policy;
-use crate::http::json::text as json_text;
+use crate::command::conflict::TYPES;
+use crate::command::conflict::policy::Policy;
+use crate::json_bytes::text as json_text;
 use crate::tools::client::{bytes, field, named};
 use crate::tools::conflicts::read::{Conflict, KeyConflicts};
 use crate::tools::table::Table;
@@ -133,6 +133,8 @@ pub(super) struct Summary {
     planned: usize,
     /// The planned conflicts of which a hidden value is kept.
     changing: usize,
+    /// Those of which the shown value is kept, although a hidden one is newer.
+    older_shown: usize,
     discarded_values: usize,
     skipped: usize,
 }
@@ -162,6 +164,8 @@ impl Summary {
             self.nodes.extend(conflict.nodes.iter().map(|node| escaped(node.as_bytes())));
             if let Some(index) = choice {
                 self.planned += 1;
+                let is_newest = conflict.times_ms.first() == conflict.times_ms.iter().max();
+                self.older_shown += usize::from(index == 0 && !is_newest);
                 self.changing += usize::from(index > 0);
                 self.discarded_values += match conflict.values.get(index) {
                     Some(kept) if conflict.kind == TYPES => {
@@ -206,6 +210,12 @@ impl Summary {
         let mut text = format!(
             "plan: conflicts to resolve: {planned}; values to discard: {discarded_values}; reads that change: {changing}"
         );
+        if self.older_shown > 0 {
+            text += &format!(
+                "\nconflicts in which the kept value shows, but a discarded one is newer: {}",
+                self.older_shown
+            );
+        }
         if *skipped > 0 {
             text += &format!("\nconflicts that this policy does not apply to, which stay: {skipped}");
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::Namespace;
 
-use crate::command::dot::conflicts::TYPES;
-use crate::command::dot::conflicts::policy::Policy;
+use crate::command::conflict::TYPES;
+use crate::command::conflict::policy::Policy;
 use crate::error::Error;
 use crate::tools::client::{
     Argv, Client, argv, argv_of, bytes, field, info_field, items_in, named, number, strings, text,

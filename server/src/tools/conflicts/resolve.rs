@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::command::dot::conflicts::policy::Policy;
+use crate::command::conflict::policy::Policy;
 use crate::error::Error;
 use crate::tools::client::{Argv, Client, argv};
 use crate::tools::conflicts::output::{json_line, quoted};
@@ -35,7 +35,13 @@ impl<'p> SaveFile<'p> {
     /// An existing file may have the only copy of earlier values, so it is refused.
     fn create(path: &'p Path) -> Result<Self, Error> {
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-        Ok(Self { path, file: file.map_err(|why| Error::File(path.to_owned(), why))? })
+        match file {
+            Ok(file) => Ok(Self { path, file }),
+            Err(why) if why.kind() == ErrorKind::AlreadyExists => {
+                Err(Error::Setting("--save".to_owned(), format!("{} exists, and is not overwritten", path.display())))
+            }
+            Err(why) => Err(Error::File(path.to_owned(), why)),
+        }
     }
 
     fn append(&mut self, lines: &str) -> Result<(), Error> {

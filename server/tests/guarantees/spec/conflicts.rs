@@ -105,9 +105,6 @@ impl Side<'_> {
         let shown = *self.types(key).first().ok_or("ERR")?;
         let before = self.plain_reads(key);
         self.keep_type(key, shown);
-        if shown == Type::String && !is_sketch(key) {
-            self.keep_sibling(key, shown, "", 0);
-        }
         for (of, name) in self.contested(key) {
             self.keep_sibling(key, of, &name, 0);
         }

@@ -8,11 +8,11 @@ use replica::Keys;
 use serde_json::Value;
 
 use crate::cold;
+use crate::command::conflict::policy::Policy;
+use crate::command::conflict::{Conflict, NO_SUCH_CONFLICT, SIBLINGS};
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::reads::read_request;
 use crate::command::data::json::{Change, Plan, existing, open};
-use crate::command::dot::conflicts::policy::Policy;
-use crate::command::dot::conflicts::{Conflict, NO_SUCH_CONFLICT, SIBLINGS};
 use crate::command::limits::parse_json;
 use crate::command::requests::read_then;
 use crate::keyspace::document::OpenDocument;
@@ -75,7 +75,12 @@ pub(super) fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
 }
 
 /// Executes `DOT.RESOLVE key how [argument] PATH path`, which replaces the siblings at each selected place.
-pub(in crate::command) fn resolve_at_path(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
+pub(in crate::command) fn resolve_at_path(
+    arguments: &Arguments<'_>,
+    policy: Option<&Policy>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Done {
     let how = arguments.keyword(2);
     let path = Path::parse(arguments.get(arguments.len() - 1))?;
     let mut document = resolvable(arguments.get(1), keys, node)?;
@@ -84,23 +89,18 @@ pub(in crate::command) fn resolve_at_path(arguments: &Arguments<'_>, keys: &mut 
     if found.is_empty() {
         return Err(path.missing().into());
     }
-    let order = |one: &Value, other: &Value| match one.as_f64().zip(other.as_f64()) {
-        Some((one, other)) => one.total_cmp(&other),
-        None => one.to_string().cmp(&other.to_string()),
-    };
     for (place, json) in found.iter().filter(|(_, json)| json.has_conflict() || (path.is_singular() && how == "VALUE"))
     {
-        let mut siblings = json.conflicts().into_iter();
-        let count = siblings.len();
-        let chosen = match how.as_str() {
-            "LWW" => siblings.next(),
-            "MIN" => siblings.min_by(order),
-            "MAX" => siblings.max_by(order),
-            "PICK" => siblings.nth(picked(arguments, count)?),
-            "VALUE" => Some(parse_json(arguments.get(3), node)?),
+        let mut siblings = json.conflicts();
+        let chosen = match (policy, how.as_str()) {
+            (Some(policy), _) => {
+                let index = choose(policy, SIBLINGS, &siblings);
+                siblings.swap_remove(index.ok_or_else(|| Reply::error("ERR a document does not record nodes"))?)
+            }
+            (None, "PICK") => siblings.swap_remove(picked(arguments, siblings.len())?),
+            (None, "VALUE") => parse_json(arguments.get(3), node)?,
             _ => return Err(Reply::syntax_error().into()),
         };
-        let chosen = chosen.unwrap_or_default();
         let is_removal = json.is_remnant() && chosen.is_null() && how != "VALUE";
         plan.add(place, if is_removal { Change::Remove } else { Change::Choose(chosen) })?;
     }
@@ -140,9 +140,7 @@ pub(in crate::command) fn resolve_all(
     for _ in 0..MAX_ROUNDS {
         let mut plan = Plan::new(node);
         for conflict in document.hub.all_conflicts() {
-            let texts: Vec<String> = conflict.values.iter().map(Value::to_string).collect();
-            let values: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
-            if let Some(index) = policy.choose(conflict.kind.name(), &values, &[]) {
+            if let Some(index) = choose(policy, conflict.kind.name(), &conflict.values) {
                 plan.add(&[], Change::Resolve(conflict.id, index))?;
             }
         }
@@ -152,6 +150,12 @@ pub(in crate::command) fn resolve_all(
         plan.execute(&mut document, keys)?;
     }
     Ok(all(&document).iter().map(|conflict| conflict.values.len()).max().unwrap_or(1))
+}
+
+fn choose(policy: &Policy, kind: &str, values: &[Value]) -> Option<usize> {
+    let texts: Vec<String> = values.iter().map(Value::to_string).collect();
+    let index = policy.choose(kind, &texts.iter().map(String::as_bytes).collect::<Vec<_>>(), &[]);
+    index.filter(|index| *index < values.len())
 }
 
 fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<OpenDocument<'a>, Refused> {

@@ -7,12 +7,14 @@ use crdt::reading::{self, Sibling};
 use crdt::rules::Ttls;
 use replica::{Actor, ByteString, CellId, CellKind, Found, Keys, Observed, Read, Write};
 
-use super::find::{DIGEST_DIGITS, are_merged, conflict_of_types, conflicting, id_of_siblings, kinds_of, walk};
-use super::policy::Policy;
-use super::{NO_SUCH_CONFLICT, SIBLINGS, TYPES, decode_cell};
+use crate::command::conflict::policy::Policy;
+use crate::command::conflict::{NO_SUCH_CONFLICT, SIBLINGS, TYPES, decode_cell};
+use crate::command::data::conflicts::{
+    DIGEST_DIGITS, are_merged, conflict_of_types, conflicting, id_of_siblings, kinds_of, walk,
+};
 use crate::command::data::json;
 use crate::command::data::json::conflicts::{picked, resolved};
-use crate::command::dot::causal::{expire_written, seal_written};
+use crate::command::dot::causal::{expire_written, seal};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member};
 use crate::keyspace::document;
 use crate::keyspace::dump::score_text;
@@ -36,14 +38,14 @@ enum Choice {
     New(Vec<u8>),
 }
 
-pub(in crate::command::dot) fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+pub(super) fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let how = arguments.keyword(2);
     let policy = match (how.as_str(), arguments.len()) {
         ("TYPE", 4) => return keep_named_type(key, &arguments.text(3), keys),
         ("RESTORE" | "DISMISS", 4) => return resolve_by_id(arguments, keys, node),
         ("PICK", 6) if arguments.is(4, "CONFLICT") => return resolve_by_id(arguments, keys, node),
-        ("NODE", 4..) => Some(Policy::Nodes(vec![arguments.text(3).to_string()])),
+        ("NODE", 4..) => Some(Policy::Nodes(arguments.text(3).split(',').map(str::to_owned).collect())),
         ("LWW", _) => Some(Policy::Latest),
         ("MIN", _) => Some(Policy::Least),
         ("MAX", _) => Some(Policy::Greatest),
@@ -53,11 +55,10 @@ pub(in crate::command::dot) fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_
     let place_at = if matches!(how.as_str(), "PICK" | "VALUE" | "NODE") { 4 } else { 3 };
     let cell = match (arguments.len() - place_at, &policy) {
         (0, Some(policy)) => return resolve_key(key, policy, keys, node),
-        (0, None) if kinds_of(key, keys)? == [CellKind::Document] => {
-            return Err(Reply::error("ERR a document is resolved by path: add PATH p, as DOT.GET lists them").into());
+        (0, None) => cell_of_string(key, keys)?,
+        (2, _) if arguments.is(place_at, "PATH") => {
+            return json::conflicts::resolve_at_path(arguments, policy.as_ref(), keys, node);
         }
-        (0, None) => CellId::value(),
-        (2, _) if arguments.is(place_at, "PATH") => return json::conflicts::resolve_at_path(arguments, keys, node),
         (2, _) if arguments.is(place_at, "FIELD") => CellId::field(arguments.get(place_at + 1)),
         (2, _) if arguments.is(place_at, "MEMBER") && how != "BITOR" => CellId::score(arguments.get(place_at + 1)),
         _ => return Err(Reply::syntax_error().into()),
@@ -67,6 +68,16 @@ pub(in crate::command::dot) fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_
         Some(policy) => resolve_cell(key, &cell, &policy, keys, node),
         None => replace_as_told(arguments, &cell, keys, node),
     }
+}
+
+/// Returns the only place of a string. Any other type has many.
+fn cell_of_string(key: &[u8], keys: &Keys<'_, '_>) -> Result<CellId, Refused> {
+    let why = match kinds_of(key, keys)?.first() {
+        None | Some(CellKind::Value) => return Ok(CellId::value()),
+        Some(CellKind::Document) => "ERR a document is resolved by path: add PATH p, as DOT.GET lists them",
+        Some(_) => "WRONGTYPE the key holds no string: add FIELD f or MEMBER m, or use PICK n CONFLICT id",
+    };
+    Err(Reply::error(why).into())
 }
 
 fn nothing_to_resolve() -> Refused {
@@ -121,8 +132,10 @@ fn choose(policy: &Policy, siblings: &[Sibling<'_, Actor>], node: &Node) -> Opti
 fn resolve_cell(key: &[u8], cell: &CellId, policy: &Policy, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
     let found = read_cell(key, cell, keys)?;
     let siblings = siblings_in(&found, cell)?;
-    if are_merged(cell.kind, &siblings) {
-        return Ok(resolved());
+    // A needless write could conflict with a concurrent one.
+    if siblings.len() == 1 || are_merged(cell.kind, &siblings) {
+        let observed = found.cell(cell).map(Observed::of).unwrap_or_default();
+        return Ok(Reply::Array(vec![seal(&observed, (key, cell), keys, node), Reply::Integer(1)]));
     }
     match choose(policy, &siblings, node) {
         Some(index) => replace(key, cell, &found, &Choice::Sibling(index), keys, node),
@@ -228,7 +241,7 @@ fn replace(key: &[u8], cell: &CellId, found: &Found, choice: &Choice, keys: &mut
         }
         _ => {}
     }
-    Ok(Reply::Array(vec![seal_written(&written, (key, cell), keys, node), Reply::Integer(1)]))
+    Ok(Reply::Array(vec![seal(&written.own, (key, cell), keys, node), Reply::Integer(1)]))
 }
 
 fn keep_named_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {

@@ -6,9 +6,9 @@ use crdt::reading::{self, Sibling};
 use replica::{Actor, CellId, CellKind, CellState, Found, Keys, View};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::find::{conflict_of_types, conflicting, digest_type, id_of_siblings, kinds_of, walk};
-use super::{Conflict, SIBLINGS, Writer, decode_cell, encode_cell};
 use crate::cold;
+use crate::command::conflict::{Conflict, SIBLINGS, Writer, decode_cell, encode_cell};
+use crate::command::data::conflicts::{conflict_of_types, conflicting, digest_type, id_of_siblings, kinds_of, walk};
 use crate::command::data::json;
 use crate::command::dot::named;
 use crate::keyspace::merge_report::type_name;
@@ -68,11 +68,11 @@ impl Page<'_> {
         self.conflicts.push(reply);
     }
 
-    fn add_content(&mut self, kind: CellKind, path: &[u8], value: &[u8], writer: Writer) {
+    fn add_content(&mut self, kind: CellKind, path: &[u8], value: Reply, writer: Writer) {
         let reply = named([
             ("type", Reply::bulk(type_name(kind))),
             ("path", Reply::copied(path)),
-            ("value", value_reply(kind, value)),
+            ("value", value),
             ("node", Reply::bulk(writer.node)),
             ("at", Reply::Integer(writer.at_ms)),
         ]);
@@ -99,11 +99,12 @@ impl Page<'_> {
         };
         if kind == CellKind::Member {
             if let Some((dot, entry)) = cell.live.iter().max_by_key(|(_, entry)| entry.at) {
-                self.add_content(kind, &path, name, Writer::of(dot, entry.at, self.view));
+                self.add_content(kind, &path, Reply::copied(name), Writer::of(dot, entry.at, self.view));
             }
         } else if is_content {
             for sibling in reading::siblings(&cell.live) {
-                self.add_content(kind, &path, &sibling.value, Writer::of(sibling.dot, sibling.at, self.view));
+                let value = value_reply(kind, &sibling.value);
+                self.add_content(kind, &path, value, Writer::of(sibling.dot, sibling.at, self.view));
             }
         }
         if let Some(siblings) = siblings {
@@ -126,8 +127,12 @@ impl Page<'_> {
         let document = node.document(self.key, keys)?;
         // Any other type hides a document.
         if self.kinds.len() > 1 {
-            if let Some(writer) = digest_type(self.key, kind, &mut Xxh3::new(), keys, self.view)? {
-                self.add_content(kind, b"$", document.json().to_value().to_string().as_bytes(), writer);
+            let Some(writer) = digest_type(self.key, kind, &mut Xxh3::new(), keys, self.view)? else { return Ok(()) };
+            self.add_content(kind, b"$", Reply::bulk(document.json().to_value().to_string()), writer.clone());
+            for conflict in json::conflicts::all(&document) {
+                for value in conflict.values.into_iter().skip(1) {
+                    self.add_content(kind, &conflict.path, value, writer.clone());
+                }
             }
             return Ok(());
         }
@@ -171,7 +176,7 @@ fn parse_count(arguments: &Arguments<'_>) -> Result<usize, Refused> {
     }
 }
 
-pub(in crate::command::dot) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
+pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let key = arguments.get(1);
     let max_count = parse_count(arguments)?;
     let cursor = match arguments.get(3) {
@@ -216,7 +221,7 @@ pub(in crate::command::dot) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '
 }
 
 /// Returns the conflict of a string for a reply that has its siblings already. Large values are not repeated.
-pub(in crate::command::dot) fn conflict_of_string(found: &Found, view: &View) -> Option<Reply> {
+pub(super) fn conflict_of_string(found: &Found, view: &View) -> Option<Reply> {
     let cell = CellId::value();
     let siblings = conflicting(cell.kind, found.cell(&cell)?)?;
     if siblings.iter().map(|sibling| sibling.value.len()).sum::<usize>() > PAGE_BYTES {

@@ -8,23 +8,23 @@ use crdt::reading::{self, Sibling};
 use replica::{Actor, CellId, CellKind, CellState, Failure, Keys, Read, Start, StoreError, View};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Conflict, TYPES, Writer, decode_cell, encode_cell};
+use crate::command::conflict::{Conflict, TYPES, Writer, decode_cell, encode_cell};
 use crate::command::data::hyperloglog;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::resp::Reply;
 
 /// The length of a digest in an id.
-pub(super) const DIGEST_DIGITS: usize = 16;
+pub(in crate::command) const DIGEST_DIGITS: usize = 16;
 
 /// Returns whether reads use all of these siblings: a stream shows each entry of an id, and HyperLogLogs count together.
-pub(super) fn are_merged(kind: CellKind, siblings: &[Sibling<'_, Actor>]) -> bool {
+pub(in crate::command) fn are_merged(kind: CellKind, siblings: &[Sibling<'_, Actor>]) -> bool {
     kind == CellKind::Entry
         || (kind == CellKind::Value && siblings.iter().all(|sibling| hyperloglog::is_sketch(&sibling.value)))
 }
 
 /// Returns the siblings of a cell, if they conflict.
-pub(super) fn conflicting(kind: CellKind, cell: &CellState) -> Option<Vec<Sibling<'_, Actor>>> {
+pub(in crate::command) fn conflicting(kind: CellKind, cell: &CellState) -> Option<Vec<Sibling<'_, Actor>>> {
     if cell.live.len() < 2 {
         return None;
     }
@@ -33,7 +33,7 @@ pub(super) fn conflicting(kind: CellKind, cell: &CellState) -> Option<Vec<Siblin
 }
 
 /// Returns the id of a conflict between siblings. It names their cell, so that resolving it reads no other.
-pub(super) fn id_of_siblings(cell: &CellId, siblings: &[Sibling<'_, Actor>]) -> String {
+pub(in crate::command) fn id_of_siblings(cell: &CellId, siblings: &[Sibling<'_, Actor>]) -> String {
     let mut digest = Xxh3::new();
     for sibling in siblings {
         (sibling.dot, &sibling.value).hash(&mut digest);
@@ -42,12 +42,12 @@ pub(super) fn id_of_siblings(cell: &CellId, siblings: &[Sibling<'_, Actor>]) -> 
 }
 
 /// Returns a key's types, starting with the one that shows.
-pub(super) fn kinds_of(key: &[u8], keys: &Keys<'_, '_>) -> Result<Vec<CellKind>, StoreError> {
+pub(in crate::command) fn kinds_of(key: &[u8], keys: &Keys<'_, '_>) -> Result<Vec<CellKind>, StoreError> {
     Ok(keys.read(key, &Read::Summary)?.kinds().collect())
 }
 
 /// Visits the present cells of a kind from a name on. Unlike [`Keys::walk`] it knows strings too.
-pub(super) fn walk(
+pub(in crate::command) fn walk(
     key: &[u8],
     kind: CellKind,
     from: &[u8],
@@ -93,7 +93,7 @@ pub(in crate::command) fn first_place(
 }
 
 /// Adds the writes of one of a key's types to a digest, and returns the latest.
-pub(super) fn digest_type(
+pub(in crate::command) fn digest_type(
     key: &[u8],
     kind: CellKind,
     digest: &mut Xxh3,
@@ -117,7 +117,7 @@ pub(super) fn digest_type(
 }
 
 /// Returns the conflict between a key's types. Its id ends with the digests of the hidden types and of the one that shows.
-pub(super) fn conflict_of_types(
+pub(in crate::command) fn conflict_of_types(
     key: &[u8],
     kinds: &[CellKind],
     keys: &Keys<'_, '_>,
