@@ -253,10 +253,12 @@ fn dot_poll_wakes_on_a_write_and_dot_resolve_merges_siblings() {
 fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
     let three = ThreeNodes::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
-    a.run("RPUSH q 0");
+    assert_eq!(a.run("RPUSH q 0"), "1");
     a.run("DOT.FAULT CUT a");
-    a.run("RPUSH q a1 a2");
-    b.run("RPUSH q b1 b2");
+    for (client, push) in [(&mut a, "RPUSH q a1 a2"), (&mut b, "RPUSH q b1 b2")] {
+        let length = client.run(push);
+        assert!(["2", "3"].contains(&length.as_str()), "{push}: {length}");
+    }
     b.run("ZADD z 1 m");
     a.run("ZINCRBY z 2 m");
     // Decimals add up as well: 0.1 and 0.2 are 0.3, whoever comes first.
@@ -312,7 +314,8 @@ fn dot_resolve_type_keeps_either_of_two_concurrently_written_types() {
         at_b.until(&format!("DOT.EXPLAIN {key}"), has_all);
     }
     assert!(at_b.run("DOT.GET shown FIELD f").ends_with("\ntypes\nset\nhash"));
-    assert!(at_b.run("DOT.GET shown").ends_with("it was written as set and hash concurrently"));
+    let shown = at_b.run("DOT.GET shown");
+    assert!(shown.contains("types\nset\nhash") && shown.contains("kind\ntypes"), "{shown}");
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: set, hash");
     assert_eq!(["DOT.TYPES shown", "DOT.TYPES none"].map(|command| at_b.run(command)), ["set\nhash", ""]);
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE"), "ERR syntax error");
