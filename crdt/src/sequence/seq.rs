@@ -2,8 +2,6 @@
 
 #[cfg(feature = "json")]
 pub(crate) mod appended;
-#[cfg(feature = "json")]
-mod behind;
 mod by_dot;
 mod bytes;
 mod changes;

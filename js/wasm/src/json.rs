@@ -34,11 +34,7 @@ fn event(change: &ChangeEvent) -> String {
 }
 
 fn conflict(it: Conflict) -> Value {
-    let mut conflict = json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values});
-    if let Some(record) = it.record {
-        conflict["record"] = record;
-    }
-    conflict
+    json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values})
 }
 
 impl Contents for JsonContents {
