@@ -69,6 +69,10 @@ impl Bootstrap {
         }
     }
 
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().is_some_and(|progress| !progress.is_stalled)
+    }
+
     /// Describes the cluster's progress, if any partition is bootstrapping.
     pub(crate) fn describe(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|progress| progress.describe(Instant::now()))

@@ -4,6 +4,8 @@
 //! rate is halved. A transfer starts slowly and doubles its rate each second until clients are delayed; from then on it
 //! grows by 1/64 of the maximum. (Slow start, additive increase and multiplicative decrease are those of TCP, RFC 5681;
 //! Dynamo, 2007, section 6.5, also uses the 99th percentile.)
+//!
+//! A node with few clients still serves those of its peers. It judges by how long their frames have waited.
 
 use std::time::Duration;
 
@@ -31,6 +33,10 @@ pub(crate) struct Throttle {
     no_reply_s: u32,
     /// Seconds since something was last transferred.
     no_transfer_s: u32,
+    /// The frames with requests of peers in this second, and those that have waited longer than `limit`.
+    frames: u64,
+    slow_frames: u64,
+    limit: Duration,
 }
 
 impl Throttle {
@@ -42,13 +48,25 @@ impl Throttle {
             was_slow: false,
             no_reply_s: IDLE_AFTER_S,
             no_transfer_s: 0,
+            frames: 0,
+            slow_frames: 0,
+            limit: Duration::MAX,
         }
+    }
+
+    /// Counts a frame with a peer's requests.
+    pub(crate) fn note_frame(&mut self, waited: Duration) {
+        self.frames += 1;
+        self.slow_frames += u64::from(waited > self.limit);
     }
 
     /// Adjusts the rate. Call once a second, with whether anything was transferred.
     pub(crate) fn adjust(&mut self, latencies: &Latencies, copied: bool, limit: Duration, max_bytes_per_s: u64) {
         let now = latencies.counts();
-        let (all, slow) = now.since(&self.last_counts, limit);
+        let commands = now.since(&self.last_counts, limit);
+        let frames = (std::mem::take(&mut self.frames), std::mem::take(&mut self.slow_frames));
+        let (all, slow) = if commands.0 < MIN_SAMPLES && frames.0 >= MIN_SAMPLES { frames } else { commands };
+        self.limit = limit;
         self.last_counts = now;
         self.no_reply_s = if all == 0 { self.no_reply_s.saturating_add(1) } else { 0 };
         self.no_transfer_s = if copied { 0 } else { self.no_transfer_s.saturating_add(1) };
@@ -108,6 +126,17 @@ mod tests {
         assert_eq!([second(989, 11), second(0, 500)], [MAX / 2, MAX / 4]);
         assert_eq!((0..20).map(|_| second(0, 200)).last(), Some(MIN_BYTES_PER_S), "but it goes on");
         assert_eq!((0..64).map(|_| second(MIN_SAMPLES, 0)).last(), Some(MAX));
+    }
+
+    #[test]
+    fn node_without_clients_slows_down_for_those_of_its_peers() {
+        let latencies = Latencies::default();
+        let mut throttle = Throttle::new(&latencies);
+        for (waited, expected) in [(LIMIT, 2 * INITIAL_BYTES_PER_S), (2 * LIMIT, INITIAL_BYTES_PER_S)] {
+            (0..MIN_SAMPLES).for_each(|_| throttle.note_frame(waited));
+            throttle.adjust(&latencies, true, LIMIT, MAX);
+            assert_eq!(throttle.bytes_per_s(), expected);
+        }
     }
 
     #[test]

@@ -289,6 +289,7 @@ impl WorkerRef {
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
             disk.limit_memory(core, cache_bytes(&worker.node));
+            disk.are_partitions_moving = worker.node.membership.bootstrap.is_under_way();
         }
         worker.update_capabilities();
         worker.handle(Event::Tick);

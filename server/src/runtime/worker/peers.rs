@@ -86,6 +86,9 @@ impl Worker {
     pub(super) fn handle_frame(&mut self, frame: FromPeer) {
         let FromPeer { from, messages, credit_guard, arrived_at, delay } = frame;
         let mut at = Instant::now();
+        if messages.iter().any(|it| matches!(it, Message::Bundle(_)) || (it.is_request() && !it.can_wait())) {
+            self.throttle.note_frame(at.saturating_duration_since(arrived_at) + delay.time);
+        }
         for message in messages {
             match message {
                 Message::Bundle(bundle) => self.handle_bundle(from, &bundle, &mut at, arrived_at, delay),

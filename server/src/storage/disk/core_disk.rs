@@ -22,6 +22,8 @@ const BEHIND_FACTOR: usize = 2;
 const SLICE_BYTES: usize = 1024 * 1024;
 /// A checkpoint begins this long after the removal of a prefix, so that it purges the records.
 const PURGE_DELAY: Duration = Duration::from_secs(5);
+/// The same while partitions move. They are dropped one after another, and each checkpoint brings a merge of tables closer.
+const PURGE_DELAY_DURING_MOVES: Duration = Duration::from_secs(60);
 /// The buffer of the next frame is as large as the recent ones, up to this size.
 const MAX_RESERVED_BYTES: usize = 1024 * 1024;
 
@@ -57,6 +59,7 @@ pub(crate) struct CoreDisk {
     covered_batch: BatchSeq,
     /// When a prefix was first removed since then.
     prefix_removed_at: Option<Instant>,
+    pub(crate) are_partitions_moving: bool,
     max_dirty_bytes: usize,
 }
 
@@ -80,6 +83,7 @@ impl Disk {
             stage: Stage::Idle,
             covered_batch: BatchSeq::default(),
             prefix_removed_at: None,
+            are_partitions_moving: false,
             max_dirty_bytes: MAX_DIRTY_BYTES,
         }
     }
@@ -201,7 +205,8 @@ impl CoreDisk {
         // The engine keeps the records of a removed prefix until a checkpoint purges them.
         if usage.has_removed_prefix {
             let removed_at = self.prefix_removed_at.get_or_insert_with(Instant::now);
-            return removed_at.elapsed() > PURGE_DELAY;
+            let delay = if self.are_partitions_moving { PURGE_DELAY_DURING_MOVES } else { PURGE_DELAY };
+            return removed_at.elapsed() > delay;
         }
         false
     }
