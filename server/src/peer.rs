@@ -94,6 +94,12 @@ impl Link {
             Lane::Bulk => &self.bulk,
         }
     }
+
+    /// Returns the lane that takes a frame. The bulk lane may connect later than the other, when the peer already counts as
+    /// reachable, and requests then wait for its pages.
+    fn lane_for(&self, lane: Lane) -> &LaneSender {
+        if self.bulk.is_up() { self.lane(lane) } else { &self.requests }
+    }
 }
 
 /// The links of a node.
@@ -251,7 +257,7 @@ impl Peers {
         let Some(theirs) = self.links().get(&to).map(|link| link.requests.capabilities()) else { return };
         turn::pack(messages, theirs, |lane, frame| {
             if let Some(link) = self.links().get(&to) {
-                self.queue_frame(to, link.lane(lane), frame, delay);
+                self.queue_frame(to, link.lane_for(lane), frame, delay);
             }
         });
     }
@@ -340,3 +346,19 @@ impl Peers {
 
 /// The maximum number of connections from nodes that are not members (yet).
 pub(crate) const MAX_NON_MEMBERS: usize = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_is_not_dropped_while_only_the_bulk_lane_is_down() {
+        let [(requests, mut requests_queue), (bulk, mut bulk_queue)] = Lane::ALL.map(lane::lane);
+        let link = Link { address: ([127, 0, 0, 1], 1).into(), requests, bulk };
+        for (queue, taker) in [(&mut requests_queue, &link.requests), (&mut bulk_queue, &link.bulk)] {
+            queue.set_connected(Some(Capabilities::OURS));
+            link.lane_for(Lane::Bulk).send(Outgoing::default(), Duration::ZERO);
+            assert!(taker.queued_bytes() > 0);
+        }
+    }
+}

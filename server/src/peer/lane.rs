@@ -119,6 +119,10 @@ impl LaneSender {
         Capabilities(self.state.capabilities.load(Ordering::Relaxed))
     }
 
+    pub(super) fn is_up(&self) -> bool {
+        self.state.is_up.load(Ordering::Relaxed)
+    }
+
     pub(super) fn lacks_handovers(&self) -> bool {
         self.state.lacks_handovers.load(Ordering::Relaxed)
     }
@@ -142,7 +146,7 @@ impl LaneSender {
         let Outgoing { bytes, messages, timeout_ms, is_gossip, is_asynchronous } = frame;
         let can_linger = is_asynchronous && self.is_remote();
         let len = bytes.len() + FRAME_OVERHEAD_BYTES;
-        if !self.state.is_up.load(Ordering::Relaxed) {
+        if !self.is_up() {
             return true;
         }
         if messages > 0 {
