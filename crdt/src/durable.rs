@@ -29,7 +29,7 @@ use crate::durable::subscribers::Subscribers;
 use crate::kernel::runs::overlap;
 use crate::kernel::stable::Keep;
 use crate::kernel::store::Purpose;
-use crate::kernel::undo::{Direction, UndoStack};
+use crate::kernel::undo::{Direction, Effect, UndoStack};
 use crate::sync::Syncable;
 use crate::sync::history::{Advance, History, Update, Version};
 use crate::{Delta, Digest, Edit, Error, Replica, State, StoreBytes, SyncError};
@@ -73,6 +73,14 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     has_looked_for_rivals: bool,
     /// The number of times that what it shows has changed without a change in its history.
     jumps: u64,
+}
+
+/// What has made a delta. An edit is made on the defaults that show, and the others on the stored state alone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Edit,
+    Undo,
+    Repair,
 }
 
 /// The parts of the state before the deferred edits that a rebase of them needs.
@@ -221,11 +229,12 @@ where
         let (wall_ms, group, scope) = (self.wall_ms(), self.group.take(), self.scope.take());
         let shown = self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref());
         let (delta, result) = self.replica.prepare_on(shown, wall_ms, change)?;
-        match (self.commit(delta, true, wall_ms)?, group) {
+        match (self.commit(delta, Source::Edit, wall_ms)?, group) {
             (Some(effect), Some(name)) => self.undo.record_in_group(name, scope, wall_ms, effect),
             (Some(effect), None) => self.undo.record(scope, effect),
             (None, _) => {}
         }
+        self.trim_journal();
         Ok(result)
     }
 
@@ -287,9 +296,18 @@ where
         for steps in 0.. {
             let wall_ms = if self.replica.findings.is_due { self.wall_ms() } else { break };
             let Some(delta) = self.replica.prepare_repair(wall_ms, steps)? else { break };
-            self.commit(delta, false, wall_ms)?;
+            self.commit(delta, Source::Repair, wall_ms)?;
         }
+        self.trim_journal();
         Ok(())
+    }
+
+    pub(crate) fn trim_journal(&mut self) {
+        let findings = &mut self.replica.findings;
+        self.undo.pin(&mut findings.journal);
+        if !findings.is_due {
+            findings.finish();
+        }
     }
 
     /// Returns the time of an edit.
@@ -303,8 +321,8 @@ where
     ///
     /// It is a new edit, which syncs like any other. Others' edits stay: a value that they have overwritten keeps theirs, a
     /// counter keeps their increments, a text keeps what they typed, and an element or container stays if they have written
-    /// into it. If two replicas remove the same text, element or
-    /// counter and both undo that, it is restored twice. A removal that was compacted is the last that can be undone.
+    /// into it. If two replicas remove the same text, element or counter and both undo that, it is restored twice, except
+    /// for the characters and elements of a `Json`. A removal that was compacted is the last that can be undone.
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -396,11 +414,10 @@ where
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
         let (wall_ms, scope) = (self.wall_ms(), self.scope.take());
         let delta = self.undo.prepare(direction, scope.as_deref(), &mut self.replica, wall_ms)?.unwrap_or_default();
-        // The reversal of a move is a move, whose source may hold others' edits.
-        self.replica.observe(&delta);
-        let effect = self.commit(delta, false, wall_ms)?;
-        let is_done = effect.map(|effect| self.undo.record_reversal(direction, effect)).is_some();
-        if is_done { self.repair().map(|()| true) } else { Ok(false) }
+        let Some(effect) = self.commit(delta, Source::Undo, wall_ms)? else { return Ok(false) };
+        self.undo.record_reversal(direction, effect);
+        self.trim_journal();
+        self.repair().map(|()| true)
     }
 
     /// Stores a delta in one change with the defaults that show, and merges those.
@@ -422,17 +439,25 @@ where
         }
     }
 
-    /// Stores and merges the delta of an edit, which was made on the defaults or on the stored state alone. Returns what it has
-    /// added and removed, unless it is empty.
-    fn commit(&mut self, delta: Delta<S>, has_defaults: bool, wall_ms: u64) -> Result<Option<[S; 2]>, Error<A>> {
+    /// Stores and merges a delta of this replica. Returns its effect, unless it is empty.
+    fn commit(&mut self, delta: Delta<S>, source: Source, wall_ms: u64) -> Result<Option<Effect<S>>, Error<A>> {
         if delta.is_empty() {
             return Ok(None);
         }
-        if has_defaults { self.store_with_defaults(&delta, wall_ms) } else { self.store_own(&delta, wall_ms) }?;
+        if source == Source::Edit {
+            self.store_with_defaults(&delta, wall_ms)
+        } else {
+            self.store_own(&delta, wall_ms)
+        }?;
         let has_events = !self.show_apart(&delta, true) && !self.subscribers.is_empty();
         let changes = has_events.then(|| self.state().effect(&delta, Purpose::Events));
         let replaces = delta.context().runs().any(|(actor, run)| overlap(self.state().context(), actor, run).1);
         let removed = if replaces { self.state().removed_by(&delta, Purpose::Undo) } else { S::default() };
+        let first_entry = self.replica.findings.journal.next;
+        if source == Source::Undo || (source == Source::Edit && replaces && self.undo.limit > 0) {
+            self.replica.observe_own(&delta);
+        }
+        let entries = first_entry..self.replica.findings.journal.next;
         self.replica.take(&delta);
         if let Some(changes) = changes {
             self.publish(&changes, true);
@@ -443,7 +468,7 @@ where
             deferral.replaced.push(effect[1].clone());
         }
         self.update_defaults();
-        Ok(Some(effect))
+        Ok(Some(Effect { changes: effect, entries }))
     }
 
     /// Stores a delta that is about to be merged as this actor's next change.

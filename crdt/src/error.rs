@@ -80,7 +80,11 @@ impl<A: fmt::Debug> fmt::Display for Error<A> {
             Error::Records(why) => write!(f, "storage error: {why}"),
             Error::FarFuture(why) => why.fmt(f),
             Error::Overflow => write!(f, "the number would overflow"),
-            Error::TooDeep => write!(f, "the edit nests more than {} levels deep", crate::MAX_DEPTH),
+            Error::TooDeep => write!(
+                f,
+                "the edit nests more than {} levels deep, or moves a node or a value into itself",
+                crate::MAX_DEPTH
+            ),
             Error::OutOfRange { index, len } if index < len => {
                 write!(f, "index {index} is inside a character, or starts a reversed range")
             }
@@ -97,7 +101,10 @@ impl<A: fmt::Debug> fmt::Display for Error<A> {
             #[cfg(feature = "token")]
             Error::Token(why) => write!(f, "invalid token: {why}"),
             Error::Behind => write!(f, "the client has seen writes that this replica lacks; merge them first"),
-            Error::Stale => write!(f, "the object has changed since the token was issued; read it again"),
+            Error::Stale => write!(
+                f,
+                "the object has changed since the token was issued, or has no such node or conflict; read it again"
+            ),
         }
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod by_field;
 pub(crate) mod dot_map;
 pub(crate) mod edit;
+pub(crate) mod journal;
 pub(crate) mod lattice;
 #[cfg(feature = "hub")]
 pub(crate) mod rebase;

@@ -37,6 +37,8 @@ export interface Conflict {
   path: Path;
   /** The value that shows, which is `null` for a removed element, and then the others. For a move they are its destinations. */
   values: Json[];
+  /** The id of the record that it is about: the innermost one at or around its place, whether or not that shows. */
+  record?: Json;
 }
 
 export interface DocumentEvents {

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::units::Units;
 use crate::durable::defaults::draft;
-use crate::durable::{Durable, minter};
+use crate::durable::{Durable, Source, minter};
 use crate::kernel::renaming::{FIRST_DERIVED, Renaming, new_side};
 use crate::kernel::session::Session;
 use crate::{Delta, Edit, Error, State, Storage, StoreBytes};
@@ -96,7 +96,7 @@ where
         }
         let delta = self.named((&touched, &session.context), id, marker, is_newcomer)?;
         let wall_ms = self.wall_ms();
-        self.commit(delta, true, wall_ms)?;
+        self.commit(delta, Source::Edit, wall_ms)?;
         Ok(true)
     }
 
@@ -136,7 +136,7 @@ where
                 root.erase(&state.part(&losers))
             })?;
             let wall_ms = if delta.is_empty() { 0 } else { self.wall_ms() };
-            self.commit(delta, false, wall_ms)?;
+            self.commit(delta, Source::Repair, wall_ms)?;
             self.has_new_units = false;
         }
         Ok(())

@@ -19,7 +19,6 @@ use crate::hub::device::link::Link;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::note::Note;
 use crate::hub::problem::Problem;
-use crate::kernel::repair::Findings;
 use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
 /// The life of a document that was deleted before any node heard of it. No creation has this name, so a node answers that
@@ -285,7 +284,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         if may_repair && (had_unsent || self.unsent() > 0) {
             return self.durable.repair();
         }
-        *self.durable.findings() = Findings::default();
+        self.durable.findings().finish();
+        self.durable.trim_journal();
         // A node cannot compare the runs of a migration, because it may lack the type.
         if may_repair && self.count_own(self.version()) > 0 { self.durable.remove_rivals() } else { Ok(()) }
     }

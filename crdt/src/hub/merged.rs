@@ -144,6 +144,8 @@ impl<C: Synced> Merged<C> {
                 self.replica.discard_draft();
                 self.replica.findings = findings;
             }
+        } else {
+            self.replica.findings.finish();
         }
     }
 
@@ -161,6 +163,7 @@ impl<C: Synced> Merged<C> {
     /// Makes the edits that complete the merges since the last call.
     pub(super) fn repair(&mut self, author: &mut Author, wall_ms: u64) -> Result<Part, Error<ActorId>> {
         if !self.needs_repair() {
+            self.replica.findings.finish();
             return Ok(Part::None);
         }
         self.begin(author, wall_ms)?;

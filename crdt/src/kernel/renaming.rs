@@ -68,6 +68,7 @@ pub(crate) fn after<A: Clone>(dot: &Dot<A>, count: u64) -> Dot<A> {
 }
 
 /// The new names of dots. A dot that it does not list gets a derived name, or without a key keeps its own.
+#[derive(Clone)]
 pub struct Renaming<A> {
     listed: BTreeMap<Dot<A>, (u64, Dot<A>)>,
     derivation: Option<(Derivation<A>, u64)>,
@@ -140,6 +141,21 @@ impl<A: Actor> Renaming<A> {
         let pieces =
             |(actor, run): (&A, Run)| self.pieces(&Dot::new(actor.clone(), run.first), run.last - run.first + 1);
         dots.runs().flat_map(pieces).collect()
+    }
+
+    /// Returns pairs of dots under the new names of both.
+    #[cfg(feature = "json")]
+    pub(crate) fn both_sides(&self, pairs: &Pairs<A>) -> Pairs<A> {
+        let mut renamed = Pairs::new();
+        for (old, len, new) in pairs {
+            for (piece, len, old_name) in self.pieces(old, *len) {
+                let first = after(new, piece.counter - old.counter);
+                for (piece, len, new_name) in self.pieces(&first, len) {
+                    push_pair(&mut renamed, after(&old_name, piece.counter - first.counter), len, new_name);
+                }
+            }
+        }
+        renamed
     }
 
     pub(crate) fn dots(&self, dots: &CausalContext<A>) -> CausalContext<A> {

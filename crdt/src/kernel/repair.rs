@@ -9,6 +9,7 @@ use std::cell::OnceCell;
 
 use causal::{Actor, CausalContext, Dot};
 
+use crate::kernel::journal::Journal;
 use crate::kernel::renaming::Renaming;
 use crate::kernel::session::Session;
 use crate::{Delta, DotStore, State};
@@ -32,6 +33,8 @@ pub struct Merge<'m, A> {
     pub(crate) is_named: bool,
     /// Whether the dots that it removes were all removed by replicas that had only its own context.
     pub(crate) is_exact: bool,
+    /// Whether the replica has made it on this state. Then only the journal needs to know.
+    pub(crate) is_own_edit: bool,
     /// At a node: the time of the change that holds the delta.
     pub(crate) change_ms: Option<u64>,
     live: &'m dyn Fn() -> CausalContext<A>,
@@ -52,14 +55,14 @@ impl<A: Actor> Merge<'_, A> {
 }
 
 /// One step of a repair.
-pub struct Repair<'r, A> {
+pub struct Repair<'r, A: Actor> {
     /// The context of the state.
     pub(crate) seen: &'r CausalContext<A>,
     pub(crate) findings: &'r mut Findings<A>,
     pub(crate) session: &'r mut Session<A>,
 }
 
-impl<A> std::fmt::Debug for Repair<'_, A> {
+impl<A: Actor> std::fmt::Debug for Repair<'_, A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Repair").finish_non_exhaustive()
     }
@@ -80,11 +83,16 @@ pub(crate) struct Version<A> {
 
 /// The facts that merges have revealed since the last repair.
 #[derive(Clone, Debug)]
-pub struct Findings<A> {
+pub struct Findings<A: Actor> {
     /// Whether a repair may be needed.
     pub(crate) is_due: bool,
     /// The dots that were removed while another replica copied them.
     pub(crate) removed: CausalContext<A>,
+    /// The elements that were removed while they moved.
+    pub(crate) removed_elements: Vec<Address<A>>,
+    /// The sources of moves that were in an element when that was removed.
+    pub(crate) emptied: Vec<Address<A>>,
+    pub(crate) journal: Journal<A>,
     /// For each move: the dots at its source that it had not seen.
     pub(crate) unseen: Vec<(Dot<A>, CausalContext<A>)>,
     /// For each move: the dots that were at its destination.
@@ -99,6 +107,9 @@ impl<A: Actor> Default for Findings<A> {
         Self {
             is_due: false,
             removed: CausalContext::new(),
+            removed_elements: Vec::new(),
+            emptied: Vec::new(),
+            journal: Journal::default(),
             unseen: Vec::new(),
             displaced: Vec::new(),
             versions: Vec::new(),
@@ -111,6 +122,32 @@ impl<A: Actor> Findings<A> {
     /// Observes a delta before a state merges it.
     pub(crate) fn observe<S: DotStore<Actor = A>>(&mut self, state: &State<S>, delta: &Delta<S>) {
         self.observe_store(state, (delta.touched(), delta.context()), [delta.is_named(); 2]);
+    }
+
+    /// Writes an edit to the journal before the state on which it was made merges it.
+    pub(crate) fn observe_own<S: DotStore<Actor = A>>(&mut self, state: &State<S>, delta: &Delta<S>) {
+        let merge = Merge {
+            own: state.context(),
+            theirs: delta.context(),
+            is_named: true,
+            is_exact: true,
+            is_own_edit: true,
+            change_ms: None,
+            live: &|| delta.touched().dots(),
+            gone: OnceCell::new(),
+        };
+        state.observe(delta.touched(), &merge, self);
+    }
+
+    /// Forgets all that only a repair needs.
+    pub(crate) fn finish(&mut self) {
+        if self.is_due {
+            if !self.journal.removed.is_empty() {
+                self.journal.erased.union(&self.removed);
+            }
+            *self = Self { journal: std::mem::take(&mut self.journal), ..Self::default() };
+        }
+        self.journal.trim();
     }
 
     /// Observes a whole state before another merges it.
@@ -126,7 +163,14 @@ impl<A: Actor> Findings<A> {
     ) {
         let (own, live) = (state.context(), &|| store.dots());
         let change_ms = self.change_ms.take();
-        state.observe(store, &Merge { own, theirs, is_named, is_exact, change_ms, live, gone: OnceCell::new() }, self);
+        if !self.is_due {
+            self.journal.trim_if_long();
+        }
+        state.observe(
+            store,
+            &Merge { own, theirs, is_named, is_exact, is_own_edit: false, change_ms, live, gone: OnceCell::new() },
+            self,
+        );
     }
 
     /// Follows a rebase, which has given the replica's own edits new dots.
@@ -136,6 +180,12 @@ impl<A: Actor> Findings<A> {
             .iter_mut()
             .chain(&mut self.displaced)
             .for_each(|(id, dots)| (*id, *dots) = (renaming.dot(id), renaming.dots(dots)));
+        for address in self.removed_elements.iter_mut().chain(&mut self.emptied) {
+            *address = renamed(address, renaming);
+        }
+        for (address, removed) in std::mem::take(&mut self.journal.removed) {
+            self.journal.removed.insert(renamed(&address, renaming), removed.renamed(renaming));
+        }
         for version in &mut self.versions {
             version.witness = renaming.dot(&version.witness);
             (version.address, version.edits) = (renamed(&version.address, renaming), renaming.dots(&version.edits));

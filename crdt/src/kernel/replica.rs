@@ -330,6 +330,21 @@ impl<S: DotStore> Replica<S> {
         self.findings.observe(&self.state, delta);
     }
 
+    /// Like [`Self::observe`], for an edit that may be undone.
+    pub(crate) fn observe_own(&mut self, delta: &Delta<S>) {
+        self.findings.observe_own(&self.state, delta);
+    }
+
+    /// Lends the journal to the drafts of an undo.
+    pub(crate) fn with_journal<R>(&mut self, prepare: impl FnOnce(&mut Self) -> R) -> R {
+        let next = self.findings.journal.next;
+        std::mem::swap(&mut self.findings.journal, &mut self.session.journal);
+        let result = prepare(self);
+        std::mem::swap(&mut self.findings.journal, &mut self.session.journal);
+        self.findings.journal.rewind(next);
+        result
+    }
+
     /// Like [`Self::observe`], for a whole state.
     pub(crate) fn observe_state(&mut self, other: &State<S>) {
         self.findings.observe_state(&self.state, other);
@@ -398,6 +413,7 @@ impl<S: DotStore> Replica<S> {
     /// Prepares the next step of a repair that has had so many, if there is one. The caller must [take](Self::take) it.
     pub(crate) fn prepare_repair(&mut self, wall_ms: u64, steps: usize) -> Result<Option<Delta<S>>, Error<S::Actor>> {
         if !self.findings.is_due {
+            self.findings.finish();
             return Ok(None);
         }
         // The clock advances only if there is a repair.
@@ -418,7 +434,7 @@ impl<S: DotStore> Replica<S> {
         }
         session.fail();
         if matches!(done, Ok(()) | Err(Error::TooDeep)) {
-            *findings = Findings::default();
+            findings.finish();
             return Ok(None);
         }
         done.map(|()| None)

@@ -5,6 +5,7 @@ use std::fmt;
 use causal::{Actor, CausalContext, Dot, Hlc, Lease, Minter, Run};
 
 use crate::Error;
+use crate::kernel::journal::Journal;
 use crate::kernel::renaming::Derivation;
 use crate::kernel::runs::overlap;
 
@@ -35,7 +36,7 @@ impl<A: Actor + Send, L: Lease<A, Error: fmt::Display> + Send> Mint<A> for Minte
 }
 
 /// State shared by all steps of one edit.
-pub(crate) struct Session<A> {
+pub(crate) struct Session<A: Actor> {
     pub(crate) minter: Box<dyn Mint<A>>,
     /// The dots added and replaced so far.
     pub(crate) context: CausalContext<A>,
@@ -55,6 +56,8 @@ pub(crate) struct Session<A> {
     /// Whether a removal leaves no record of counters' totals, because they go on at another place.
     pub(crate) is_erasing: bool,
     pub(crate) derivation: Option<Derivation<A>>,
+    /// During an undo: the replica's journal.
+    pub(crate) journal: Journal<A>,
     /// The lists that this edit has searched, by the address in memory of their previous contents.
     #[cfg(feature = "json")]
     pub(crate) searches: std::collections::BTreeMap<usize, Searches<A>>,
@@ -77,6 +80,7 @@ impl<A: Actor> Session<A> {
     {
         Self {
             is_erasing: false,
+            journal: Journal::default(),
             derivation: Derivation::of_actor_type(),
             #[cfg(feature = "json")]
             searches: Default::default(),

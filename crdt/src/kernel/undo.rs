@@ -4,9 +4,11 @@
 //! again under new dots. Earlier steps know those values by their old dots, so the new names are recorded.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use causal::{Actor, Dot, DotFun, Run};
 
+use crate::kernel::journal::{Journal, MAX_AGE_OF_EDIT};
 use crate::kernel::runs::run_of;
 use crate::kernel::store::Part as _;
 use crate::{Delta, DotStore, Edit, Error, Payload, Replica};
@@ -25,8 +27,8 @@ pub struct Renames<A> {
     pub(crate) ends_history: bool,
     /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
     pub(crate) is_undo: bool,
-    /// Whether later edits of this replica stay, as if they were another's.
-    pub(crate) is_out_of_order: bool,
+    /// The entries that the edit which is being reverted has made in the journal.
+    pub(crate) entries: Range<u64>,
     /// Whether the place that is being reverted is inside a JSON value.
     #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
     pub(crate) is_in_json: bool,
@@ -39,6 +41,16 @@ impl<A: Actor> Renames<A> {
         self.pending.push((old, (len, new)));
     }
 
+    #[cfg(feature = "json")]
+    pub(crate) fn mark(&self) -> usize {
+        self.pending.len()
+    }
+
+    #[cfg(feature = "json")]
+    pub(crate) fn added_since(&self, mark: usize) -> crate::kernel::renaming::Pairs<A> {
+        self.pending[mark..].iter().map(|(old, (len, new))| (old.clone(), *len, new.clone())).collect()
+    }
+
     /// Returns the names including those of the undo that is being made.
     #[cfg(feature = "json")]
     pub(crate) fn with_pending(&self) -> Self {
@@ -47,13 +59,32 @@ impl<A: Actor> Renames<A> {
         all
     }
 
+    /// Lets the copies of these dots have the copies of their later names.
+    #[cfg(feature = "json")]
+    pub(crate) fn follow(&mut self, dots: &causal::CausalContext<A>, renaming: &crate::kernel::renaming::Renaming<A>) {
+        let mut pairs = Vec::new();
+        for (actor, run) in dots.runs() {
+            for (first, len) in self.names(&Dot::new(actor.clone(), run.first), run.last - run.first + 1) {
+                let renamed = self.overlapping(&first, len);
+                pairs.extend(renamed.map(|(old, (len, new))| (old.clone(), *len, new.clone())));
+            }
+        }
+        self.known.extend(renaming.both_sides(&pairs).into_iter().map(|(old, len, new)| (old, (len, new))));
+    }
+
+    /// Iterates over the renamed runs that overlap a run, the last first.
+    fn overlapping<'r>(&'r self, first: &'r Dot<A>, len: u64) -> impl Iterator<Item = (&'r Dot<A>, &'r NewName<A>)> {
+        let dot = |counter| Dot { actor: first.actor.clone(), counter };
+        let before = self.known.range(dot(0)..=dot(run_of(first, len).last)).rev();
+        before.take_while(|(old, (len, _))| old.counter + len > first.counter)
+    }
+
     /// Returns a run with all later names of its parts, the latest last.
     pub(crate) fn names(&self, first: &Dot<A>, len: u64) -> Vec<(Dot<A>, u64)> {
         let (mut names, mut at) = (vec![(first.clone(), len)], 0);
         while let Some((first, len)) = names.get(at).cloned() {
-            let (Run { last, .. }, dot) = (run_of(&first, len), |counter| Dot { actor: first.actor.clone(), counter });
-            let before = self.known.range(dot(0)..=dot(last)).rev();
-            for (old, (len, new)) in before.take_while(|(old, (len, _))| old.counter + len > first.counter) {
+            let Run { last, .. } = run_of(&first, len);
+            for (old, (len, new)) in self.overlapping(&first, len) {
                 let (from, to) = (old.counter.max(first.counter), last.min(old.counter + len - 1));
                 names.push((Dot::new(new.actor.clone(), new.counter + (from - old.counter)), to - from + 1));
             }
@@ -103,8 +134,21 @@ pub(crate) enum Direction {
     Redo,
 }
 
-/// The additions and the removals of an edit.
-type Effect<S> = [S; 2];
+/// What an edit has done.
+#[derive(Clone, Debug)]
+pub(crate) struct Effect<S> {
+    /// Its additions and its removals.
+    pub(crate) changes: [S; 2],
+    /// The entries that it has made in the journal.
+    pub(crate) entries: Range<u64>,
+}
+
+impl<S: DotStore> Effect<S> {
+    fn revert(&self, edit: &mut Edit<'_, S>, renames: &mut Renames<S::Actor>) -> Result<(), Error<S::Actor>> {
+        renames.entries = self.entries.clone();
+        S::revert(edit, self.changes.each_ref(), renames)
+    }
+}
 
 /// The edits that one undo reverts.
 #[derive(Clone, Debug)]
@@ -133,7 +177,7 @@ impl<S: DotStore> UndoStack<S> {
             pending: Vec::new(),
             ends_history: false,
             is_undo: false,
-            is_out_of_order: false,
+            entries: 0..0,
             is_in_json: false,
         };
         Self { steps: Default::default(), prepared: 0, renames, open_group: None, limit }
@@ -141,6 +185,18 @@ impl<S: DotStore> UndoStack<S> {
 
     pub(crate) fn len(&self, direction: Direction) -> usize {
         self.steps[direction as usize].len()
+    }
+
+    /// Tells the journal how far the history reaches back. It drops the steps that would keep the journal too long.
+    pub(crate) fn pin(&mut self, journal: &mut Journal<S::Actor>) {
+        let limit = journal.next.saturating_sub(MAX_AGE_OF_EDIT);
+        for steps in &mut self.steps {
+            while steps.front().is_some_and(|oldest| oldest.edits[0].entries.end < limit) {
+                steps.pop_front();
+            }
+        }
+        let oldest = self.steps.iter().filter_map(VecDeque::front);
+        journal.needed_from = oldest.map(|step| step.edits[0].entries.start).min();
     }
 
     /// Prepares the edit that reverts the latest step, or the latest of a scope. It drops steps that other replicas have overwritten.
@@ -154,13 +210,13 @@ impl<S: DotStore> UndoStack<S> {
         let (steps, renames) = (&mut self.steps[direction as usize], &mut self.renames);
         self.open_group = None;
         while let Some(index) = steps.iter().rposition(|step| scope.is_none() || step.scope.as_deref() == scope) {
-            (self.prepared, renames.is_out_of_order) = (index, index + 1 < steps.len());
+            self.prepared = index;
             renames.pending.clear();
             (renames.ends_history, renames.is_undo) = (false, direction == Direction::Undo);
-            let delta = match steps[index].edits.as_slice() {
-                [only] => replica.prepare(wall_ms, |edit| S::revert(edit, only.each_ref(), renames))?.0,
-                group => Self::revert_group(group, replica, wall_ms, renames)?,
-            };
+            let delta = replica.with_journal(|replica| match steps[index].edits.as_slice() {
+                [only] => Ok(replica.prepare(wall_ms, |edit| only.revert(edit, renames))?.0),
+                group => Self::revert_group(group, replica, wall_ms, renames),
+            })?;
             if !delta.is_empty() {
                 return Ok(Some(delta));
             }
@@ -179,7 +235,7 @@ impl<S: DotStore> UndoStack<S> {
         let mut so_far = renames.clone();
         replica.prepare_series(wall_ms, group.iter().rev(), |edit, effect| {
             if !so_far.ends_history {
-                S::revert(edit, effect.each_ref(), &mut so_far)?;
+                effect.revert(edit, &mut so_far)?;
                 renames.ends_history = so_far.ends_history;
                 renames.pending.extend(so_far.pending.iter().cloned());
                 so_far.known.extend(so_far.pending.drain(..));

@@ -9,7 +9,7 @@ use quickcheck::{Arbitrary, Gen};
 use super::{Editing, Site, Specified, Subject, Typed, Visible};
 use crate::bytes::change::Changes;
 use crate::kernel::store::Purpose;
-use crate::kernel::undo::{Direction, UndoStack};
+use crate::kernel::undo::{Direction, Effect, UndoStack};
 use crate::{Bias, ChangeEvent, ChangeKind, Delta, Seq, State, StoreBytes, TextCursor};
 
 /// Writes the methods of [`Subject`] that a wrapper leaves to its field `typed`.
@@ -108,9 +108,10 @@ impl<S: Specified> Subject for WithUndo<S> {
             }
         };
         if !delta.is_empty() {
+            let effect = Effect { changes: before.effect(&delta, Purpose::Undo), entries: 0..0 };
             match direction {
-                Some(direction) => self.stack.record_reversal(direction, before.effect(&delta, Purpose::Undo)),
-                None => self.stack.record(None, before.effect(&delta, Purpose::Undo)),
+                Some(direction) => self.stack.record_reversal(direction, effect),
+                None => self.stack.record(None, effect),
             }
             self.expected[usize::from(direction == Some(Direction::Undo))].push(before);
             self.expected[Direction::Redo as usize].retain(|_| direction.is_some());

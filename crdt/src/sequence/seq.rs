@@ -2,6 +2,8 @@
 
 #[cfg(feature = "json")]
 pub(crate) mod appended;
+#[cfg(feature = "json")]
+mod behind;
 mod by_dot;
 mod bytes;
 mod changes;

@@ -13,14 +13,15 @@ mod devices;
 mod document;
 mod edit;
 mod flat;
-mod follow;
 #[cfg(all(feature = "hub", any(unix, windows)))]
 mod memory;
 mod moves;
-mod net_moves;
 mod notes;
 mod observe;
 mod places;
+mod reinsertions;
+mod rewrites;
+mod stages;
 mod store;
 mod text_form;
 mod undo;
@@ -44,6 +45,8 @@ type Atoms<A> = DotFun<A, Stamped<Atom>>;
 
 /// The time of initial values, which is before that of any edit.
 const INITIAL: Hlc = Hlc(0);
+/// The time of migrations, and of initial values that have moved.
+const MIGRATED: Hlc = Hlc(1);
 
 /// Any JSON value, nested up to [`MAX_DEPTH`](crate::MAX_DEPTH) levels.
 ///
@@ -230,6 +233,10 @@ impl<A: Actor> Json<A> {
             paths.extend(inner.paths_of_texts().into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
         }
         paths
+    }
+
+    fn has_atoms(&self) -> bool {
+        self.fields.flat().map_or_else(|| !self.fields.atoms.is_empty(), |flat| flat.is_live())
     }
 
     fn atom_dots(&self) -> causal::CausalContext<A> {

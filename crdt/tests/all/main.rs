@@ -10,6 +10,7 @@ mod hub;
 mod laws;
 mod named_specs;
 mod no_edit_lost;
+mod records;
 mod rules;
 mod sequences;
 mod stored;

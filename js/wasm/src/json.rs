@@ -34,7 +34,11 @@ fn event(change: &ChangeEvent) -> String {
 }
 
 fn conflict(it: Conflict) -> Value {
-    json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values})
+    let mut conflict = json!({"id": it.id, "kind": it.kind.name(), "path": path_value(&it.path), "values": it.values});
+    if let Some(record) = it.record {
+        conflict["record"] = record;
+    }
+    conflict
 }
 
 impl Contents for JsonContents {

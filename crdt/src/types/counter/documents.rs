@@ -37,6 +37,17 @@ impl<A: Actor> Counter<A> {
         self.live.iter().filter(|(_, entry)| entry.is_hidden()).map(|(dot, _)| dot)
     }
 
+    /// Iterates over the dots that increments have written.
+    pub(crate) fn increments(&self) -> impl Iterator<Item = &Dot<A>> {
+        self.live.iter().filter(|(_, entry)| entry.seen().is_empty()).map(|(dot, _)| dot)
+    }
+
+    /// Iterates over the dots of the resets that have taken back increments.
+    pub(crate) fn resets_of_totals(&self) -> impl Iterator<Item = &Dot<A>> {
+        let resets = self.live.iter().filter(|(_, entry)| entry.is_hidden());
+        resets.filter(|(_, entry)| entry.seen().iter().any(|seen| seen.mark.upto > 0)).map(|(dot, _)| dot)
+    }
+
     /// Iterates over the dots of the tallies, each with the first dot of its run.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Dot<A>, Dot<A>)> {
         self.live.iter().filter_map(|(dot, entry)| Some((dot.clone(), run_of(dot, entry)?)))

@@ -10,15 +10,14 @@ use crate::kernel::undo::Renames;
 use crate::types::json::align;
 use crate::types::json::atom::Atom;
 use crate::types::json::conflicts::ConflictKind;
-use crate::types::json::moves::{Arrivals, key_of};
+use crate::types::json::moves::sets::{Arrivals, key_of};
 use crate::types::json::notes::{Kind, Note};
+use crate::types::json::rewrites::SCALAR_DOTS;
 use crate::types::list::documents::Origin;
 use crate::{DotStore as _, Edit, Error, Json, List};
 
 /// The number of replacements of an array of scalars across which a concurrent removal is applied.
 const MAX_KEPT_NOTES: usize = 256;
-/// The dots of a new element that is a scalar: its id, its slot and its atom.
-const SCALAR_DOTS: u64 = 3;
 
 /// Returns whether two primitive values are equal, also in the sign of a zero.
 pub(super) fn is_same(one: &Value, other: &Value) -> bool {
@@ -45,7 +44,7 @@ impl<A: Actor> Json<A> {
     }
 
     /// Returns whether it is neither a container, a text nor a counter.
-    fn is_scalar(&self) -> bool {
+    pub(super) fn is_scalar(&self) -> bool {
         !matches!(self.kind(), Some(Atom::Object | Atom::Array | Atom::Text)) && !self.fields.increments.shows()
     }
 
@@ -149,8 +148,12 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         (value, is_member): (&Value, bool),
         arrivals: &mut Arrivals<A>,
     ) -> Result<(), Error<A>> {
-        if let Some(departure) = arrivals.remove(&key_of(value)) {
-            let moved = self.arrive(departure, is_member)?;
+        if let Some(parcel) = arrivals.remove(&key_of(value)) {
+            let moved = if is_member {
+                self.arrive_at_member(&parcel)
+            } else {
+                self.clear().and_then(|()| self.unpack(&parcel))
+            }?;
             return if moved.equals(value) { Ok(()) } else { self.assign(&moved, value, arrivals) };
         }
         match old {
@@ -251,7 +254,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
 
     /// Notes which elements the undo of such a replacement has kept.
     pub(super) fn revert_kept(&mut self, added: &Json<A>, renames: &Renames<A>) -> Result<(), Error<A>> {
-        for (_, forth) in added.notes(&[Kind::Kept]) {
+        for (_, forth) in added.notes(&[Kind::Kept]).into_iter().filter(|(_, note)| !note.is_reinsertion()) {
             let (names, Some(mut back)) = (renames.with_pending(), self.new_note(Kind::Kept)?) else { continue };
             (back.len, back.other) = (1, added.atom_dots().dots().map(|dot| renames.latest(&dot)).collect());
             let pairs = forth

@@ -5,8 +5,10 @@ use serde_json::{Value, json};
 
 use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};
 use crate::kernel::repair::{Address, Link, Version};
-use crate::types::json::follow::Moves;
+use crate::types::json::moves::graph::Moves;
+use crate::types::json::moves::lost::Wanted;
 use crate::types::json::notes::{Kind, Note};
+use crate::types::json::places::container_of;
 use crate::types::json::{Json, align};
 use crate::{DotStore as _, Edit, Error, PathSegment};
 
@@ -38,6 +40,8 @@ pub struct Conflict {
     pub path: Vec<PathSegment>,
     /// The value that shows, which is `null` for a removed element, and then the others that were written.
     pub values: Vec<Value>,
+    /// The id of the record that it is about: the innermost one at or around its place, whether or not that shows.
+    pub record: Option<Value>,
 }
 
 /// The cause of a [`Conflict`].
@@ -81,6 +85,10 @@ pub(super) fn listed(value: Value, texts: Vec<Vec<PathSegment>>) -> Vec<u8> {
     Value::Array(vec![value, texts]).to_string().into_bytes()
 }
 
+fn pointer_step(name: &str) -> String {
+    format!("/{}", name.replace('~', "~0").replace('/', "~1"))
+}
+
 /// A value that a note lists.
 struct Listed<A> {
     value: Value,
@@ -97,6 +105,8 @@ pub(super) struct Found<'j, A: Actor> {
     pub(super) values: Vec<Value>,
     /// The notes of its values after the first, as far as they have any.
     listed: Vec<Listed<A>>,
+    /// The destination of a lost move, once it has been looked up.
+    wanted: Option<Wanted<A>>,
 }
 
 impl<A: Actor> Found<'_, A> {
@@ -122,7 +132,15 @@ struct Search<'j, A: Actor> {
 
 impl<'j, A: Actor> Search<'j, A> {
     fn add(&mut self, kind: ConflictKind, place: &'j Json<A>, values: Vec<Value>, listed: Vec<Listed<A>>) {
-        self.found.push(Found { kind, address: self.address.clone(), path: self.path.clone(), place, values, listed });
+        self.found.push(Found {
+            kind,
+            address: self.address.clone(),
+            path: self.path.clone(),
+            place,
+            values,
+            listed,
+            wanted: None,
+        });
     }
 
     fn visit(&mut self, place: &'j Json<A>, is_removed: bool, is_shown: bool) {
@@ -134,7 +152,7 @@ impl<'j, A: Actor> Search<'j, A> {
         if is_removed {
             let edits = place.edits_among(&place.dots());
             let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.dots));
-            if place.shows() && !unlisted.is_empty() {
+            if place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits()) {
                 values.push(place.to_value());
             }
             if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.dots.is_empty())) {
@@ -185,27 +203,52 @@ impl<A: Actor> Json<A> {
     where
         A: 'static,
     {
-        let moves = std::cell::OnceCell::new();
-        let (seen, derivation) = (CausalContext::new(), Derivation::of_actor_type());
-        let pointer = |address: &[Link<A>]| {
-            let segment = |it: &PathSegment| format!("/{}", it.to_string().replace('~', "~0").replace('/', "~1"));
-            Value::from(self.path_of(address).map(|path| path.iter().map(segment).collect::<String>()))
-        };
-        let describe = |found: Found<'_, A>| {
-            let (id, mut values) = (found.id(derivation), found.values);
-            if let (ConflictKind::Move, [lost], Some(derivation)) = (found.kind, &found.listed[..], derivation) {
-                let wanted = moves.get_or_init(|| Moves::of(self, &seen, derivation)).wanted_by(&lost.note.id);
-                let wanted = wanted.map(|(address, is_array)| match (&address[..], is_array) {
-                    ([object @ .., Link::Key(key)], false) => {
-                        pointer(object).as_str().map(|it| format!("{it}/{key}")).into()
-                    }
-                    _ => pointer(&address),
-                });
-                values = vec![pointer(super::follow::container_of(&found.address)), wanted.unwrap_or_default()];
+        let derivation = Derivation::of_actor_type();
+        let mut conflicts = Vec::new();
+        for found in self.questions(derivation) {
+            let id = found.id(derivation);
+            let mut values = found.values;
+            if found.kind == ConflictKind::Move {
+                let wanted = found.wanted.and_then(|wanted| self.pointer_to(&wanted));
+                values = vec![self.pointer(container_of(&found.address)).into(), wanted.into()];
             }
-            Conflict { id, kind: found.kind, path: found.path, values }
-        };
-        self.find_conflicts(true).into_iter().map(describe).collect()
+            let listed = values.get(1).filter(|_| found.kind == ConflictKind::RemovedElement).and_then(align::id_of);
+            let record = listed.cloned().or_else(|| self.record_around(&found.address));
+            conflicts.push(Conflict { id, kind: found.kind, path: found.path, values, record });
+        }
+        conflicts
+    }
+
+    /// Returns the JSON pointer of a place that shows.
+    fn pointer(&self, address: &[Link<A>]) -> Option<String> {
+        Some(self.path_of(address)?.iter().map(|segment| pointer_step(&segment.to_string())).collect())
+    }
+
+    fn pointer_to(&self, wanted: &Wanted<A>) -> Option<String> {
+        match &wanted.container[..] {
+            // The member itself need not exist.
+            [object @ .., Link::Key(key)] if !wanted.is_array => Some(self.pointer(object)? + &pointer_step(key)),
+            array => self.pointer(array),
+        }
+    }
+
+    /// Returns all conflicts, with one for the lost moves of a value that have the same destination.
+    fn questions(&self, derivation: Option<Derivation<A>>) -> Vec<Found<'_, A>> {
+        let seen = CausalContext::new();
+        let mut moves = None;
+        let mut all = Vec::<Found<'_, A>>::new();
+        for mut found in self.find_conflicts(true) {
+            if let (ConflictKind::Move, Some(derivation)) = (found.kind, derivation) {
+                let moves = moves.get_or_insert_with(|| Moves::of(self, &seen, derivation));
+                found.wanted = moves.wanted_by(&found.listed[0].note.id);
+            }
+            let mut at_place = all.iter_mut().rev().take_while(|other| other.address == found.address);
+            match at_place.find(|other| found.wanted.is_some() && other.wanted == found.wanted) {
+                Some(other) => other.listed.append(&mut found.listed),
+                None => all.push(found),
+            }
+        }
+        all
     }
 
     /// Returns the conflicts that are listed at this place, and if `is_deep` those at the places inside it.
@@ -308,7 +351,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// [`Error::OutOfRange`] if it has fewer values, or a move's destination is gone. Those of [`Self::set`].
     pub fn resolve(&mut self, id: &str, choice: usize) -> Result<bool, Error<A>> {
         let root = self.contents();
-        let Some(found) = root.find_conflicts(true).into_iter().find(|it| it.id(self.session.derivation) == id) else {
+        let Some(found) =
+            root.questions(self.session.derivation).into_iter().find(|it| it.id(self.session.derivation) == id)
+        else {
             return Ok(false);
         };
         let len = if found.kind == ConflictKind::Move { 2 } else { found.values.len() };
@@ -348,17 +393,14 @@ impl<A: Actor> Edit<'_, Json<A>> {
             _ if choice == 0 => self.drop_conflict(found),
             (ConflictKind::RemovedElement, _) => self.restore_element(found, listed),
             (ConflictKind::Move, _) => {
-                self.drop_conflict(found)?;
-                let seen = CausalContext::new();
-                let moves = self.session.derivation.map(|derivation| Moves::of(root, &seen, derivation));
-                let wanted = moves.and_then(|moves| moves.wanted_by(&listed?.note.id));
-                let shows = |(target, is_array): &(Address<A>, bool)| {
-                    let parent = target.len().checked_sub(usize::from(!is_array));
-                    parent.is_some_and(|len| root.path_of(&target[..len]).is_some())
-                };
-                let (target, is_array) = wanted.filter(shows).ok_or(Error::OutOfRange { index: 1, len: 1 })?;
-                let len = root.place_at(&target).map_or(0, |array| array.elements().count());
-                self.move_between(address, &target, is_array.then_some(len))
+                let wanted = found.wanted.as_ref().filter(|wanted| root.pointer_to(wanted).is_some());
+                let wanted = wanted.ok_or(Error::OutOfRange { index: 1, len: 1 })?;
+                // A move settles the conflict, unless it has nowhere to go.
+                if wanted.container == container_of(address) {
+                    return self.drop_conflict(found);
+                }
+                let len = root.place_at(&wanted.container).map_or(0, |array| array.elements().count());
+                self.move_between(address, &wanted.container, wanted.is_array.then_some(len))
             }
             (_, value) => {
                 self.drop_conflict(found)?;
@@ -377,17 +419,32 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 place.put_note(&Note { kind: Kind::Resolved, bytes: Vec::new(), ..note })?;
                 place.remove_note(dot);
             }
-            match found.kind {
-                ConflictKind::RemovedElement => place.clear(),
-                ConflictKind::Siblings => place.write(&found.values[0]),
-                _ => Ok(()),
-            }
-        })
+            if found.kind == ConflictKind::Siblings { place.write(&found.values[0]) } else { Ok(()) }
+        })?;
+        if found.kind == ConflictKind::RemovedElement { self.discard_element(&found.address) } else { Ok(()) }
     }
 
-    /// Brings an element back: with a listed value beside the edits that this lacks, or else with the edits alone.
+    /// Reverts an edit that has dismissed lost moves at this place, or the undo of one.
+    pub(super) fn revert_dismissals(&mut self, [added, removed]: [&Json<A>; 2]) -> Result<(), Error<A>> {
+        let kinds = [Kind::Overruled, Kind::Resolved];
+        for (_, old) in removed.notes(&kinds) {
+            if added.notes(&kinds).iter().any(|(_, new)| new.key == old.key) {
+                let current = self.base.map(|place| place.notes(&kinds)).unwrap_or_default();
+                for (dot, _) in current.iter().filter(|(_, note)| note.key == old.key) {
+                    self.remove_note(dot);
+                }
+                self.put_note(&old)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings an element back. 0.4.0 has listed its value in a note, and a device of 0.3.0 has left only its edits.
     fn restore_element(&mut self, found: &Found<'_, A>, listed: Option<&Listed<A>>) -> Result<(), Error<A>> {
         let [array @ .., Link::Item(id)] = &found.address[..] else { return Ok(()) };
+        if listed.is_none() && !found.place.is_remnant() {
+            return self.revive(&found.address);
+        }
         self.at_address(&found.address, &mut |place| {
             let mut replaced: CausalContext<A> =
                 found.place.notes(&[Kind::Listed]).into_iter().map(|it| it.0.clone()).collect();

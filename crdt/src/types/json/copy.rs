@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use causal::{Actor, CausalContext, Dot};
 
 use crate::kernel::renaming::{Pairs, Renaming, push_pair};
+use crate::kernel::repair::{Address, renamed};
 use crate::kernel::runs::{overlap, run_of};
 use crate::kernel::twins::held;
 use crate::types::json::Json;
 use crate::types::json::atom::Atom;
 use crate::types::json::creations::creations;
+use crate::types::json::moves::graph::overlaps;
+use crate::types::json::moves::notes::Rank;
 use crate::types::json::notes::Kind;
 use crate::{DotStore as _, Edit, Error};
 
@@ -17,11 +20,11 @@ type Anchors<A> = [Option<Dot<A>>; 2];
 
 /// The facts about a value's dots that a copy needs.
 pub(super) struct Layout<A> {
-    /// The dots of the notes that stay at their places.
+    /// The dots of the notes that stay at their places, and of the bookkeeping in elements that are gone.
     staying: CausalContext<A>,
     /// The dots of counters. They get derived names, so that their runs of increments go on.
     counted: CausalContext<A>,
-    /// The ids of elements, also of removed ones.
+    /// The ids of elements, also of removed ones that hold anything.
     pub(super) ids: CausalContext<A>,
     /// The length and the anchors of each span, by its first dot.
     spans: BTreeMap<Dot<A>, (u64, Anchors<A>)>,
@@ -68,8 +71,12 @@ impl<A: Actor> Layout<A> {
         }
         if let Some(list) = fields.array.store() {
             list.each_span(self.sequence());
-            self.ids.extend(list.stored_items().map(|(id, ..)| id.clone()));
-            list.each_value(|element| self.add(element, depth + 1));
+            let items = list.stored_items().filter(|(_, element, is_present)| *is_present || !element.is_debris());
+            self.ids.extend(items.map(|(id, ..)| id.clone()));
+            list.each_value(|element| {
+                // In a copy, its tombstones would say that the element was erased, also if it has only moved.
+                if element.is_debris() { self.staying.union(&held(element)) } else { self.add(element, depth + 1) }
+            });
         }
         fields.object.store().into_iter().for_each(|map| map.each_value(|member| self.add(member, depth + 1)));
     }
@@ -189,11 +196,13 @@ fn next_block<A: Actor>(queues: &[VecDeque<Block<A>>], is_unnamed: &dyn Fn(&Dot<
 }
 
 /// A value under new dots.
-pub(super) struct Copy<A: Actor> {
+pub(crate) struct Copy<A: Actor> {
     contents: Json<A>,
     /// The dots of the contents, and the ids of their removed elements.
     pub(super) dots: CausalContext<A>,
     depth: usize,
+    /// The elements inside that have come back from removals. The notes that say so stay behind.
+    ranks: Vec<(Address<A>, Rank)>,
 }
 
 impl<A: Actor> Copy<A> {
@@ -203,7 +212,14 @@ impl<A: Actor> Copy<A> {
         let contents = value.renamed(&renaming).unwrap_or_default().part(wanted);
         let mut dots = held(&contents);
         dots.union(&Layout::of(&contents).ids.intersection(wanted));
-        Self { contents, dots, depth: layout.depth }
+        let mut ranks = Vec::new();
+        value.each_open_place(&mut |address, place, _| {
+            let rank = place.arrival_rank();
+            if !address.is_empty() && rank.revivals() > 0 && overlaps(&renaming.dots(&place.atom_dots()), wanted) {
+                ranks.push((renamed(address, &renaming), rank));
+            }
+        });
+        Self { contents, dots, depth: layout.depth, ranks }
     }
 
     /// Returns whether each dot is at one place. Only the note of a faulty writer gives two the same name.
@@ -217,9 +233,14 @@ impl<A: Actor> Copy<A> {
 
 impl<A: Actor> Edit<'_, Json<A>> {
     /// Gives each dot of a value a name of this actor. Returns the pairs, and the copy under the names of the move with this key.
-    pub(super) fn copy_of(&mut self, value: &Json<A>, key: u64) -> Result<(Pairs<A>, Copy<A>), Error<A>> {
+    pub(super) fn copy_of(
+        &mut self,
+        value: &Json<A>,
+        omitted: &CausalContext<A>,
+        key: u64,
+    ) -> Result<(Pairs<A>, Copy<A>), Error<A>> {
         let layout = Layout::of(value);
-        let mut all = layout.travelling(&held(value));
+        let mut all = layout.travelling(&held(value)).minus(omitted);
         all.union(&layout.ids);
         let pairs = layout.number(&all, || self.session.mint())?;
         let renaming = Renaming::new(&pairs, self.session.derivation.map(|it| (it, key)));
@@ -228,18 +249,21 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     /// Adds a copy to this place.
-    pub(super) fn put_copy(&mut self, copy: &Copy<A>) {
+    pub(super) fn put_copy(&mut self, copy: &Copy<A>) -> Result<(), Error<A>> {
         self.session.too_deep |= usize::from(self.depth) + copy.depth > crate::MAX_DEPTH.into();
         self.paste(&copy.contents, &copy.dots);
+        copy.ranks
+            .iter()
+            .try_for_each(|(address, rank)| self.at_address(address, &mut |inner| inner.inherit_rank(*rank)))
     }
 
     /// Adds the copy of a whole value to this empty place, so that later steps of the edit see it. Returns it as a state.
-    pub(super) fn put_whole_copy(&mut self, copy: &Copy<A>) -> Json<A> {
-        self.put_copy(copy);
+    pub(super) fn put_whole_copy(&mut self, copy: &Copy<A>) -> Result<Json<A>, Error<A>> {
+        self.put_copy(copy)?;
         let mut value = Json::default();
         value.join(&CausalContext::new(), &copy.contents, &copy.dots);
         self.show_copy(&value);
-        value
+        Ok(value)
     }
 
     fn show_copy(&mut self, value: &Json<A>) {
@@ -259,6 +283,23 @@ impl<A: Actor> Edit<'_, Json<A>> {
 }
 
 impl<A: Actor> Json<A> {
+    /// Returns the value under other dots, as a state has it.
+    pub(super) fn renamed_state(&self, renaming: &Renaming<A>) -> Self {
+        self.renamed(&renaming.clone().with_anchors(held(self))).unwrap_or_default().to_state()
+    }
+
+    /// Returns the state that has merged only this delta.
+    pub(super) fn to_state(&self) -> Self {
+        let mut state = Self::default();
+        state.join(&CausalContext::new(), self, &held(self));
+        state
+    }
+
+    /// Returns whether it holds only what a removal or a move leaves.
+    fn is_debris(&self) -> bool {
+        !self.has_atoms() && self.resets().covers(&self.cargo())
+    }
+
     /// Returns the live dots, without those of the notes that stay at their places.
     pub(super) fn cargo(&self) -> CausalContext<A> {
         let mut staying = CausalContext::new();

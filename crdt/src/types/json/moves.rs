@@ -1,34 +1,52 @@
 //! Moves a value to another array or object.
 //!
 //! A move copies the value under new dots and removes the original, so a release that knows no moves shows the right result.
-//! A [note](super::notes) at the source names the copy of each dot. Concurrent edits arrive at the source, and a
-//! [repair](super::follow) takes them on.
+//! It leaves a [note](notes) at each end. The one at the source names the copy of each dot.
+//!
+//! Say that Ann moves a card from `todo` to `done`, while Bob gives it another title:
+//!
+//! 1. Bob's edit names the card's old place. After the merge his title is there, in an element that does not show, and the
+//!    copy in `done` still has the old title.
+//! 2. Just before that merge, the replica has [observed](super::observe) that Bob has erased a dot which Ann has copied.
+//! 3. A repair then [takes the new title along](follow), and [erases the copy](erasures) of the old one.
+//!
+//! The same two steps merge [concurrent moves](rivals) of one card. A [removal](removals) hides the card wherever it has gone.
+//! `tests/all/records/specification.rs` says what the result must be.
 
-use std::cell::OnceCell;
-use std::collections::BTreeMap;
+mod erasures;
+mod follow;
+pub(super) mod graph;
+mod journal;
+pub(super) mod lost;
+pub(super) mod notes;
+mod removals;
+mod rivals;
+pub(super) mod sets;
 
-use causal::{Actor, Hlc};
-use serde_json::{Map, Value};
+use causal::{Actor, CausalContext};
 
-use crate::kernel::repair::{Address, Link};
+use crate::kernel::journal::Removed;
+use crate::kernel::repair::Link;
+use crate::types::json::Json;
 use crate::types::json::atom::Atom;
 use crate::types::json::copy::Copy;
-use crate::types::json::notes::{Kind, Note};
-use crate::types::json::{Json, align};
+use crate::types::json::moves::notes::{Arrival, Departure, Motive, Rank, Stamp};
+use crate::types::json::notes::Kind;
+use crate::types::json::places::is_member;
 use crate::{DotStore, Edit, Error, PathSegment};
 
-/// A value that has left its place.
-pub(super) enum Departure<A: Actor> {
-    Copy(Box<(Note<A>, Copy<A>)>),
-    /// The type of actor allows no repairs, so the value is written anew.
-    Plain(Json<A>),
+/// Why a value leaves its place, and whether that is empty afterwards.
+struct Reason {
+    motive: Motive,
+    rank: Rank,
+    takes_all: bool,
 }
 
-/// The values that a set moves, by the address in memory of their new versions.
-pub(super) type Arrivals<A> = BTreeMap<usize, Departure<A>>;
-
-pub(super) fn key_of(value: &Value) -> usize {
-    std::ptr::from_ref(value).addr()
+/// A value that has left its place.
+pub(crate) enum Parcel<A: Actor> {
+    Copy(Box<Copy<A>>, Box<Arrival<A>>),
+    /// The type of actor allows no repairs, so the value is written anew.
+    Plain(Box<Json<A>>),
 }
 
 impl<A: Actor> Edit<'_, Json<A>> {
@@ -94,170 +112,172 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 Ok(())
             })?;
         }
-        let mut departure = Some(self.depart(source)?);
-        let (parent, key) = match (target, index) {
-            ([parent @ .., Link::Key(key)], None) => (parent, key.as_str()),
-            _ => (target, ""),
-        };
-        self.at_address(parent, &mut |parent| {
-            let departure = departure.take().expect("a change runs once");
-            match index {
-                Some(index) => parent.array().insert(index)?.arrive(departure, false).map(drop),
-                None => parent.key(key).arrive(departure, true).map(drop),
+        let parcel = self.depart(source)?;
+        match (target, index) {
+            ([object @ .., Link::Key(key)], None) => {
+                self.at_address(object, &mut |object| object.key(key).arrive_at_member(&parcel).map(drop))
             }
+            _ => self.insert_parcel(target, index.unwrap_or(0), &parcel),
+        }
+    }
+
+    /// Moves an element that is kept as a conflict back into its array.
+    pub(super) fn revive(&mut self, address: &[Link<A>]) -> Result<(), Error<A>> {
+        let [array @ .., Link::Item(id)] = address else { return Ok(()) };
+        let parcel = self.take_hidden(address)?;
+        self.at_address(array, &mut |array| {
+            let mut list = array.list();
+            let index = list.base.map_or(0, |list| list.former_index(id)).min(list.len());
+            list.insert(index)?.unpack(&parcel).map(drop)
         })
     }
 
-    /// Removes the value at an address, to put it elsewhere.
-    fn depart(&mut self, address: &[Link<A>]) -> Result<Departure<A>, Error<A>> {
-        let (mut departure, missing) = (None, Error::OutOfRange { index: 0, len: 0 });
-        self.at_address(address, &mut |place| {
+    fn insert_parcel(&mut self, array: &[Link<A>], index: usize, parcel: &Parcel<A>) -> Result<(), Error<A>> {
+        self.at_address(array, &mut |array| array.array().insert(index)?.unpack(parcel).map(drop))
+    }
+
+    /// Removes the member or element at an address, to put it elsewhere.
+    fn depart(&mut self, address: &[Link<A>]) -> Result<Parcel<A>, Error<A>> {
+        let parcel = self.take_value(address)?;
+        if let [array @ .., Link::Item(id)] = address {
+            self.at_address(array, &mut |array| array.list().remove_but_keep_value(id))?;
+        }
+        Ok(parcel)
+    }
+
+    /// Like [`Self::depart`], but leaves an element in its array, empty.
+    pub(super) fn take_value(&mut self, address: &[Link<A>]) -> Result<Parcel<A>, Error<A>> {
+        self.pack_at(address, &mut |place| {
             let mut value = place.current();
             if !value.shows() {
-                if matches!(address.last(), Some(Link::Key(_))) {
-                    return Err(missing.clone());
+                if is_member(address) {
+                    return Err(Error::OutOfRange { index: 0, len: 0 });
                 }
                 // An empty element reads as `null`, but an empty member would be none.
                 place.put(Atom::Null)?;
                 value = place.current();
             }
-            let Some(mut note) = place.new_note(Kind::Moved)? else {
-                departure = Some(Departure::Plain(value));
-                return place.clear();
-            };
-            let (pairs, copy) = place.copy_of(&value, note.key)?;
-            // A move outranks the one that it follows, whatever the clocks say.
-            let earlier = value.notes(&[Kind::Moved, Kind::Arrived]).into_iter().map(|(_, it)| it.at).max();
-            note.at = note.at.max(Hlc(earlier.map_or(0, |at| at.0.saturating_add(1))));
-            place.take_out()?;
-            place.put_note(&Note { len: 1, dots: value.cargo(), pairs, ..note.clone() })?;
-            departure = Some(Departure::Copy(Box::new((Note { kind: Kind::Arrived, ..note }, copy))));
-            Ok(())
-        })?;
-        if let [array @ .., Link::Item(id)] = address {
-            self.at_address(array, &mut |array| array.list().remove_but_keep_value(id))?;
-        }
-        departure.ok_or(missing)
+            place.pack(
+                &value,
+                Reason { motive: Motive::Move, rank: value.last_rank().of_later_move(place.now()), takes_all: true },
+            )
+        })
     }
 
-    /// Replaces this place with a value that has left another, and returns that value.
-    pub(super) fn arrive(&mut self, departure: Departure<A>, is_member: bool) -> Result<Json<A>, Error<A>> {
+    /// Takes an element that is kept as a conflict.
+    pub(super) fn take_hidden(&mut self, address: &[Link<A>]) -> Result<Parcel<A>, Error<A>> {
+        self.pack_at(address, &mut |place| {
+            // One that had moved to a member has lost its atom there.
+            let remnant = place.current();
+            if remnant.is_remnant() {
+                place.confirm(&remnant)?;
+            }
+            let value = place.current();
+            place.pack(
+                &value,
+                Reason { motive: Motive::Revival, rank: value.last_rank().of_revival(place.now()), takes_all: true },
+            )
+        })
+    }
+
+    /// Removes an element, and keeps it as a conflict.
+    pub(super) fn make_conflict(&mut self, address: &[Link<A>]) -> Result<(), Error<A>> {
+        let parcel = self.pack_at(address, &mut |place| {
+            let value = place.current();
+            place.pack(&value, Reason { motive: Motive::Rescue, rank: value.last_rank().next(), takes_all: true })
+        })?;
+        self.hide(address)?;
+        self.arrive_hidden(address, &parcel)
+    }
+
+    /// Takes a value that the state has dropped, with the edits that have come to its place.
+    pub(super) fn take_dropped(
+        &mut self,
+        address: &[Link<A>],
+        removed: &Removed<A>,
+        motive: Motive,
+    ) -> Result<Parcel<A>, Error<A>> {
+        self.pack_at(address, &mut |place| {
+            let before = place.base.map(Json::last_rank).unwrap_or_default().max(Rank(removed.rank));
+            let rank = if motive == Motive::Revival { before.of_revival(place.now()) } else { before.next() };
+            // The place may hold another value by now, which stays.
+            let is_other = if is_member(address) { !place.current().is_remnant() } else { place.current().has_atoms() };
+            let mut removed = removed.clone();
+            if is_other {
+                // Some notes outlive a removal, and now go with that value.
+                removed.contents.each_open_place(&mut |_, inner, _| {
+                    removed.omitted.extend(inner.note_kinds().map(|(dot, _)| dot.clone()))
+                });
+            }
+            let contents = place.contents_of(&removed, place.base.filter(|_| !is_other))?;
+            place.pack(&contents, Reason { motive, rank, takes_all: !is_other })
+        })
+    }
+
+    fn pack_at(&mut self, address: &[Link<A>], pack: &mut Pack<'_, A>) -> Result<Parcel<A>, Error<A>> {
+        let mut parcel = None;
+        self.at_address(address, &mut |place| pack(place).map(|packed| parcel = Some(packed)))?;
+        Ok(parcel.expect("the change has run"))
+    }
+
+    /// Copies the value of this place, empties the place, and leaves the note for concurrent edits.
+    fn pack(&mut self, value: &Json<A>, Reason { motive, rank, takes_all }: Reason) -> Result<Parcel<A>, Error<A>> {
+        let Some(note) = self.new_note(Kind::Moved)? else {
+            self.clear()?;
+            return Ok(Parcel::Plain(Box::new(value.clone())));
+        };
+        let stamp = Stamp { rank, ..Stamp::of(&note) };
+        let mut arrival = Arrival { stamp: stamp.clone(), motive, settles: CausalContext::new() };
+        // Whoever moves a value has seen where its lost moves wanted it.
+        let mut omitted = value.resets_in_elements();
+        if motive != Motive::Rescue {
+            for (dot, lost) in value.lost_moves() {
+                arrival.settles.insert(lost.stamp.id);
+                omitted.insert(dot.clone());
+            }
+            // The undo of a dismissal must not open the conflict again.
+            arrival.settles.extend(value.notes(&[Kind::Resolved]).into_iter().map(|(_, dismissal)| dismissal.id));
+        }
+        let (names, copy) = self.copy_of(value, &omitted, stamp.key)?;
+        let mut departure = Departure { taken: value.cargo(), names, takes_all, ..Departure::new(stamp) };
+        departure.is_of_removed = motive != Motive::Move && !self.current().dots().covers(&departure.taken);
+        departure.taken.union(&value.hidden_ids());
+        if takes_all {
+            self.take_out()?;
+        }
+        self.put_note(&departure.to_note())?;
+        Ok(Parcel::Copy(Box::new(copy), Box::new(arrival)))
+    }
+
+    /// Adds a value that has left another place to this empty one, and returns that value.
+    pub(super) fn unpack(&mut self, parcel: &Parcel<A>) -> Result<Json<A>, Error<A>> {
+        match parcel {
+            Parcel::Plain(value) => self.fill(&value.to_value(), Some(value)).map(|()| self.current()),
+            Parcel::Copy(copy, arrival) => {
+                let value = self.put_whole_copy(copy)?;
+                self.put_note(&arrival.to_note())?;
+                Ok(value)
+            }
+        }
+    }
+
+    pub(super) fn arrive_at_member(&mut self, parcel: &Parcel<A>) -> Result<Json<A>, Error<A>> {
         let old = self.current();
         self.clear()?;
-        match departure {
-            Departure::Plain(value) => self.fill(&value.to_value(), Some(&value)).map(|()| self.current()),
-            Departure::Copy(parts) => {
-                let value = self.put_whole_copy(&parts.1);
-                self.put_note(&parts.0)?;
-                // A concurrent write to this member was not meant for this value.
-                if is_member { self.note_guess(&old) } else { Ok(()) }.map(|()| value)
-            }
-        }
+        let value = self.unpack(parcel)?;
+        // A concurrent write to this member was not meant for this value.
+        self.note_guess(&old)?;
+        Ok(value)
     }
 
-    /// Takes out the records that a new value has at other places.
-    pub(super) fn depart_for(&mut self, old: &Json<A>, value: &Value) -> Result<Arrivals<A>, Error<A>> {
-        let mut plan = Plan { old, value, sources: OnceCell::new(), targets: OnceCell::new(), moves: Vec::new() };
-        if self.session.derivation.is_some() {
-            plan.inside(Some(old), value);
-        }
-        // A record leaves its parent before that moves.
-        let moves = crate::btree::collect(plan.moves.into_iter());
-        moves.into_iter().rev().map(|(address, key)| Ok((key, self.depart(&address)?))).collect()
+    /// Puts a value into an element that does not show, beside a removed one.
+    pub(super) fn arrive_hidden(&mut self, beside: &[Link<A>], parcel: &Parcel<A>) -> Result<(), Error<A>> {
+        let [array @ .., Link::Item(removed)] = beside else { unreachable!("only an element is rescued") };
+        self.at_address(array, &mut |array| {
+            let id = array.list().insert_hidden(removed)?;
+            array.list().into_item(id).unpack(parcel).map(drop)
+        })
     }
 }
 
-impl<A: Actor> Json<A> {
-    /// Visits each record that shows inside, with its id and its address.
-    fn each_record<'j>(&'j self, address: &mut Address<A>, visit: &mut impl FnMut(Value, &[Link<A>], &'j Self)) {
-        if self.fields.flat().is_some_and(|flat| !flat.has_records()) {
-            return;
-        }
-        for (link, inner, _) in self.places().filter(|(link, ..)| self.segment_of(link).is_some()) {
-            address.push(link);
-            inner.id().into_iter().for_each(|id| visit(id, address, inner));
-            inner.each_record(address, visit);
-            address.pop();
-        }
-    }
-}
-
-fn each_record<'v>(value: &'v Value, visit: &mut dyn FnMut(&'v Value, &'v Map<String, Value>)) {
-    let members = value.as_object().into_iter().flat_map(Map::values);
-    for inner in members.chain(value.as_array().into_iter().flatten()) {
-        align::id_of(inner).zip(inner.as_object()).into_iter().for_each(|(id, record)| visit(id, record));
-        each_record(inner, visit);
-    }
-}
-
-/// Returns whether two records with equal ids are one: most members are equal. Different kinds may each count their ids from 1.
-fn is_alike<A: Actor>(old: &Json<A>, new: &Map<String, Value>) -> bool {
-    let equal = old.members().filter(|(key, member)| new.get(*key).is_some_and(|it| member.equals(it))).count();
-    2 * equal > old.members().count().min(new.len())
-}
-
-/// Records by the text of their ids.
-type Records<T> = BTreeMap<String, Vec<T>>;
-
-/// Finds the records that a set moves: those that are not in their places, and whose ids the old and the new value have once.
-struct Plan<'p, A: Actor> {
-    old: &'p Json<A>,
-    value: &'p Value,
-    sources: OnceCell<Records<(Address<A>, &'p Json<A>)>>,
-    targets: OnceCell<Records<&'p Map<String, Value>>>,
-    /// The source of each move, and the key of its new version.
-    moves: Vec<(Address<A>, usize)>,
-}
-
-impl<'p, A: Actor> Plan<'p, A> {
-    fn visit(&mut self, old: Option<&'p Json<A>>, value: &'p Value) {
-        if !(value.is_object() || value.is_array()) || old.is_some_and(|old| old.equals(value)) {
-            return;
-        }
-        let is_new = |id: &&Value| old.and_then(Json::id).as_ref() != Some(id);
-        match align::id_of(value).filter(is_new).and_then(|id| self.source_of(id, value.as_object()?)) {
-            Some((address, source)) => {
-                self.moves.push((address, key_of(value)));
-                self.inside(Some(source), value);
-            }
-            None => self.inside(old, value),
-        }
-    }
-
-    fn inside(&mut self, old: Option<&'p Json<A>>, value: &'p Value) {
-        for (key, member) in value.as_object().into_iter().flatten() {
-            self.visit(old.and_then(|old| old.key(key)), member);
-        }
-        let Some(values) = value.as_array().filter(|all| all.iter().any(|it| it.is_object() || it.is_array())) else {
-            return;
-        };
-        let old: Vec<&Json<A>> = old.into_iter().flat_map(Json::elements).collect();
-        if values.iter().all(|it| align::id_of(it).is_some()) {
-            let by_id = crate::btree::collect(old.into_iter().filter_map(|it| Some((it.id()?.to_string(), it))));
-            let old_of = |value| align::id_of(value).and_then(|id| by_id.get(&id.to_string()).copied());
-            values.iter().for_each(|value| self.visit(old_of(value), value));
-        } else {
-            let origins = align::elements(&old, values).origins;
-            origins.iter().zip(values).for_each(|(origin, value)| self.visit(origin.index().map(|at| old[at]), value));
-        }
-    }
-
-    fn source_of(&self, id: &Value, record: &Map<String, Value>) -> Option<(Address<A>, &'p Json<A>)> {
-        let sources = self.sources.get_or_init(|| {
-            let mut all = Records::new();
-            self.old.each_record(&mut Vec::new(), &mut |id, address, record| {
-                all.entry(id.to_string()).or_default().push((address.to_vec(), record));
-            });
-            all
-        });
-        let mut alike = sources.get(&id.to_string())?.iter().filter(|(_, source)| is_alike(source, record));
-        let (Some(source), None) = (alike.next(), alike.next()) else { return None };
-        let targets = self.targets.get_or_init(|| {
-            let mut all = Records::new();
-            each_record(self.value, &mut |id, record| all.entry(id.to_string()).or_default().push(record));
-            all
-        });
-        let mut alike = targets.get(&id.to_string())?.iter().filter(|target| is_alike(source.1, target));
-        alike.nth(1).is_none().then(|| source.clone())
-    }
-}
+type Pack<'p, A> = dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<Parcel<A>, Error<A>> + 'p;

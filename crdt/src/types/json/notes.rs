@@ -9,18 +9,20 @@
 //!      | (first dot, length << 3 | 1)   a run of `other`
 //!      | (old dot, length << 3 | 2) (new dot, 0)
 //!      | (id, seven bytes << 3 | 3)
+//!      | (first dot, length << 3 | 4)   a run of `hidden_dots`, which 0.4.0 ignores
 //! ```
 
 use causal::{Actor, CausalContext, Dot, Hlc, MAX_COUNTER};
 
-use crate::kernel::renaming::{Pairs, Renaming, push_pair};
+use crate::kernel::renaming::{Pairs, Renaming};
+use crate::kernel::repair::Link;
 use crate::kernel::runs::run_of;
 use crate::types::json::Json;
 use crate::{Counter, Edit, Error, Mark, Seen};
 
 /// The meaning of a note, and of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// The move `id` has taken the live `dots` from here. `pairs` and `key` name their copies. `len` is 0 if the value had
     /// left already. `other` has those that an undo has given their former names, or the move for which it has made way.
     Moved = 1,
@@ -60,7 +62,7 @@ impl Kind {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Note<A> {
+pub(crate) struct Note<A> {
     pub(super) kind: Kind,
     pub(super) id: Dot<A>,
     pub(super) at: Hlc,
@@ -68,6 +70,7 @@ pub(super) struct Note<A> {
     pub(super) len: u64,
     pub(super) dots: CausalContext<A>,
     pub(super) other: CausalContext<A>,
+    pub(super) hidden_dots: CausalContext<A>,
     pub(super) pairs: Pairs<A>,
     pub(super) bytes: Vec<u8>,
 }
@@ -77,14 +80,14 @@ const BYTES_PER_MARK: usize = 7;
 
 impl<A: Actor> Note<A> {
     pub(super) fn new(kind: Kind, id: Dot<A>, at: Hlc, key: u64) -> Self {
-        let (dots, other) = (CausalContext::new(), CausalContext::new());
-        Self { kind, id, at, key, len: 0, dots, other, pairs: Vec::new(), bytes: Vec::new() }
+        let (dots, other, hidden_dots) = Default::default();
+        Self { kind, id, at, key, len: 0, dots, other, hidden_dots, pairs: Vec::new(), bytes: Vec::new() }
     }
 
     pub(super) fn to_marks(&self) -> Vec<Seen<A>> {
         let head = [self.kind as u64, self.at.0, self.key, self.len];
         let mut words = Vec::from(head.map(|number| (self.id.clone(), number)));
-        for (part, dots) in [(0, &self.dots), (1, &self.other)] {
+        for (part, dots) in [(0, &self.dots), (1, &self.other), (4, &self.hidden_dots)] {
             for (actor, run) in dots.runs() {
                 words.push((Dot::new(actor.clone(), run.first), (run.last - run.first + 1) << PART_BITS | part));
             }
@@ -101,7 +104,7 @@ impl<A: Actor> Note<A> {
     }
 
     /// Returns `None` if the marks are no note, or a damaged one.
-    fn from_marks(marks: &[Seen<A>]) -> Option<Self> {
+    pub(super) fn from_marks(marks: &[Seen<A>]) -> Option<Self> {
         let number = |seen: &Seen<A>| seen.mark.total.whole().cast_unsigned();
         let ([first, at, key, len], rest) = marks.split_first_chunk()?;
         let mut note =
@@ -113,6 +116,7 @@ impl<A: Actor> Note<A> {
             match part {
                 0 => note.dots.insert_run(seen.run.actor.clone(), run(&seen.run)?),
                 1 => note.other.insert_run(seen.run.actor.clone(), run(&seen.run)?),
+                4 => note.hidden_dots.insert_run(seen.run.actor.clone(), run(&seen.run)?),
                 2 => {
                     let new = &rest.next()?.run;
                     run(&seen.run).and(run(new))?;
@@ -127,17 +131,10 @@ impl<A: Actor> Note<A> {
 
     /// Returns the note for a copy of its value.
     pub(super) fn renamed(&self, renaming: &Renaming<A>) -> Self {
-        let mut pairs = Vec::new();
-        for (old, len, new) in &self.pairs {
-            for (piece, len, old_name) in renaming.pieces(old, *len) {
-                let first = crate::kernel::renaming::after(new, piece.counter - old.counter);
-                for (piece, len, new_name) in renaming.pieces(&first, len) {
-                    let old_name = crate::kernel::renaming::after(&old_name, piece.counter - first.counter);
-                    push_pair(&mut pairs, old_name, len, new_name);
-                }
-            }
-        }
-        Self { dots: renaming.dots(&self.dots), other: renaming.dots(&self.other), pairs, ..self.clone() }
+        let pairs = renaming.both_sides(&self.pairs);
+        // At the copy, the removal of a replaced character may be one that has followed from here, and no edit.
+        let hidden_dots = CausalContext::new();
+        Self { dots: renaming.dots(&self.dots), other: renaming.dots(&self.other), hidden_dots, pairs, ..self.clone() }
     }
 }
 
@@ -154,6 +151,10 @@ impl<A: Actor> Json<A> {
     /// Iterates over the dots and kinds of the notes at this place.
     pub(super) fn note_kinds(&self) -> impl Iterator<Item = (&Dot<A>, Kind)> {
         self.labels().filter_map(|(dot, it)| Some((dot, Kind::of(it)?)))
+    }
+
+    pub(super) fn has_note(&self, wanted: Kind) -> bool {
+        self.note_kinds().any(|(_, kind)| kind == wanted)
     }
 
     /// Returns the notes of some kinds at this place, with their dots.
@@ -184,6 +185,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
 
     pub(super) fn put_note(&mut self, note: &Note<A>) -> Result<(), Error<A>> {
         self.counter().add_label(note.to_marks())
+    }
+
+    pub(super) fn put_note_at(&mut self, address: &[Link<A>], note: &Note<A>) -> Result<(), Error<A>> {
+        self.at_address(address, &mut |place| place.put_note(note))
     }
 
     pub(super) fn remove_note(&mut self, dot: &Dot<A>) {

@@ -4,6 +4,8 @@
 //! Before it, a replica that lacks a note knows that all it has is earlier than that note or concurrent with it. The author
 //! of an edit is always such a replica.
 
+mod elements;
+
 use std::cell::OnceCell;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
@@ -14,65 +16,155 @@ use crate::types::json::Json;
 use crate::types::json::align::ID_NAMES;
 use crate::types::json::atom::Atom;
 use crate::types::json::creations::creations;
+use crate::types::json::moves::graph::overlaps;
+use crate::types::json::moves::notes::Departure;
 use crate::types::json::notes::{Kind, Note};
+use crate::types::json::observe::elements::Element;
+use crate::types::json::places::is_member;
+use crate::types::json::rewrites::Rewrite;
 
 pub(super) struct Observer<'o, A: Actor> {
-    /// The state and the delta, and the dots that the moves of each have taken.
-    roots: [(&'o Json<A>, OnceCell<CausalContext<A>>); 2],
+    state: Side<'o, A>,
+    delta: Side<'o, A>,
     pub(super) merge: &'o Merge<'o, A>,
     pub(super) findings: &'o mut Findings<A>,
     address: Address<A>,
+    has_moves: bool,
+    /// The dots of the state's copies that the delta has as removed, and whether it is a repair that takes edits along.
+    gone: CausalContext<A>,
+    has_followers: bool,
+    /// The dots that one side has removed and the other has copied.
+    erased: CausalContext<A>,
+    /// The dots that have gone together with whole elements.
+    dropped: CausalContext<A>,
 }
 
-const MOVES: [Kind; 2] = [Kind::Moved, Kind::Followed];
-const OBSERVED: [Kind; 7] =
-    [Kind::Moved, Kind::Followed, Kind::Arrived, Kind::Kept, Kind::Guessed, Kind::Replaced, Kind::Spared];
+struct Side<'o, A: Actor> {
+    root: &'o Json<A>,
+    carried: OnceCell<CausalContext<A>>,
+}
 
-impl<'o, A: Actor> Observer<'o, A> {
-    pub(super) fn run(state: &'o Json<A>, delta: &'o Json<A>, merge: &'o Merge<'o, A>, findings: &'o mut Findings<A>) {
-        if merge.own.is_empty() {
-            findings.is_due = true;
-        } else {
-            let roots = [state, delta].map(|root| (root, OnceCell::new()));
-            Self { roots, merge, findings, address: Vec::new() }.visit((state, false), delta, false);
-        }
+impl<'o, A: Actor> Side<'o, A> {
+    fn of(root: &'o Json<A>) -> Self {
+        Self { root, carried: OnceCell::new() }
     }
 
-    /// Returns the dots that the moves of the state (0) or of the delta (1) have taken. O(n) once.
-    pub(super) fn carried(&self, side: usize) -> &CausalContext<A> {
-        let (root, carried) = &self.roots[side];
-        carried.get_or_init(|| {
+    /// Returns the dots that its moves have taken, and its repairs have replaced. O(n) once.
+    fn carried(&self) -> &CausalContext<A> {
+        self.carried.get_or_init(|| {
             let mut all = CausalContext::new();
-            root.each_open_place(&mut |_, place, _| {
-                place.notes(&MOVES).iter().for_each(|(_, note)| all.union(&note.dots))
+            self.root.each_open_place(&mut |address, place, _| {
+                for (_, note) in place.departures() {
+                    all.union(&note.taken);
+                    // A move ends the presence of an element, and that is no removal.
+                    if let Some(Link::Item(id)) = address.last() {
+                        all.insert(id.clone());
+                    }
+                }
+                for note in place.reinsertions() {
+                    all.union(&note.replaced);
+                }
             });
             all
         })
     }
+}
 
-    /// `is_away` says whether this place or one around it is a removed element, or is moved by the delta. Its value is then
-    /// listed with that element, or at its destination.
-    fn visit(&mut self, (ours, is_removed): (&Json<A>, bool), theirs: &Json<A>, mut is_away: bool) {
+/// What holds for a place, or for one around it.
+#[derive(Clone, Copy, Default)]
+struct Scope {
+    /// It is a removed element, or the delta moves it. Its value is then listed with that element, or at its destination.
+    is_away: bool,
+    /// The state has a move from it.
+    is_source: bool,
+    /// The delta removes it as an element.
+    is_being_removed: bool,
+    /// The depth of the outermost element whose contents the state has dropped with its removal.
+    discarded_at: Option<usize>,
+}
+
+impl<'o, A: Actor> Observer<'o, A> {
+    pub(super) fn run(state: &'o Json<A>, delta: &'o Json<A>, merge: &'o Merge<'o, A>, findings: &'o mut Findings<A>) {
+        if merge.own.is_empty() && !merge.is_own_edit {
+            findings.is_due = true;
+            return;
+        }
+        let mut observer = Self {
+            state: Side::of(state),
+            delta: Side::of(delta),
+            merge,
+            findings,
+            address: Vec::new(),
+            has_moves: false,
+            gone: CausalContext::new(),
+            has_followers: false,
+            erased: CausalContext::new(),
+            dropped: CausalContext::new(),
+        };
+        observer.visit(state, delta, Scope::default());
+        // Such a repair erases nothing. Its tombstones are the anchors of what follows.
+        if !(observer.has_followers && merge.is_named) {
+            let gone = std::mem::take(&mut observer.gone);
+            observer.note_removed(&gone);
+        }
+        observer.findings.removed.union(&observer.erased.minus(&observer.dropped));
+        let journal = &mut observer.findings.journal;
+        journal.dropped.union(&observer.erased.intersection(&observer.dropped));
+        if observer.has_moves && (merge.is_own_edit || journal.needed_from.is_some()) {
+            let first = journal.next;
+            journal.log_moves(state, delta, merge.own);
+            if merge.is_own_edit {
+                journal.keep_sources(state, first);
+            }
+        }
+    }
+
+    /// Returns the dots that the moves of the state have taken.
+    pub(super) fn moved_away(&self) -> &CausalContext<A> {
+        self.state.carried()
+    }
+
+    fn visit(&mut self, ours: &Json<A>, theirs: &Json<A>, mut scope: Scope) {
+        scope.is_source |= ours.has_note(Kind::Moved);
         if self.has_nothing_to_note(ours, theirs) {
             return;
         }
-        is_away |= is_removed || self.is_moved(theirs);
-        self.their_notes(ours, theirs, is_away);
-        self.our_notes((ours, is_removed), theirs);
-        if !is_away {
-            self.replaced_text(ours, theirs);
+        let is_moved = self.is_moved(theirs);
+        self.has_followers |=
+            theirs.has_note(Kind::Followed) && theirs.departures().iter().any(|(_, note)| note.is_follower);
+        self.has_moves |= is_moved || self.has_followers;
+        if self.merge.is_own_edit {
+            // Others may have brought back the same, and the journal may have more edits of it.
+            let is_revival = is_moved && theirs.has_note_of_removal();
+            self.findings.is_due |= is_revival
+                || theirs.has_note(Kind::Overruled)
+                || (ours.has_atoms() && !theirs.reinsertions().is_empty());
+        } else {
+            self.findings.is_due |= ours.has_atoms() && ours.meets_reinsertion(theirs);
+            if (scope.is_being_removed && ours.has_note(Kind::Moved)) || (scope.discarded_at.is_some() && is_moved) {
+                self.note_emptied(ours, scope);
+            }
+            self.their_moves(ours, theirs, scope);
+            scope.is_away |= is_moved;
+            self.their_sets(ours, theirs, scope);
+            self.our_notes(ours, theirs, scope);
+            if !scope.is_away {
+                self.replaced_text(ours, theirs);
+            }
         }
         let nothing = Json::default();
-        let only_ours =
-            ours.places().take_while(|_| !self.merge.is_named).filter(|(link, ..)| theirs.place(link).is_none());
-        let only_ours: Vec<_> = only_ours.map(|(link, ..)| (link, &nothing, true)).collect();
-        for (link, inner, _) in theirs.places().chain(only_ours) {
-            let own = ours.place(&link).unwrap_or((&nothing, false));
-            self.address.push(link);
-            if !is_away && !own.1 && !self.is_moved(inner) {
-                self.removed_element(ours, own.0);
-            }
-            self.visit(own, inner, is_away);
+        let mut places: Vec<_> = theirs.places().map(|(link, ..)| link).collect();
+        if !self.merge.is_named {
+            places.extend(ours.places().map(|(link, ..)| link).filter(|link| theirs.place(link).is_none()));
+        }
+        for link in places {
+            let [own, other] = [ours, theirs].map(|side| side.place(&link).map_or(&nothing, |(inner, _)| inner));
+            self.address.push(link.clone());
+            let inner_scope = match &link {
+                Link::Item(id) => self.element(&Element::of(id, ours, [own, other]), scope),
+                Link::Key(_) => scope,
+            };
+            self.visit(own, other, inner_scope);
             self.address.pop();
         }
     }
@@ -96,109 +188,133 @@ impl<'o, A: Actor> Observer<'o, A> {
         self.findings.is_due = true;
     }
 
-    /// Looks at the notes that are new here.
-    fn their_notes(&mut self, ours: &Json<A>, theirs: &Json<A>, is_away: bool) {
+    /// Looks at the notes of moves that are new here.
+    fn their_moves(&mut self, ours: &Json<A>, theirs: &Json<A>, scope: Scope) {
         let own = self.merge.own;
-        let notes = theirs.notes(&OBSERVED);
-        let news = Vec::from_iter(notes.into_iter().filter(|(dot, _)| !own.contains(dot)));
+        if theirs.note_kinds().all(|(dot, _)| own.contains(dot)) {
+            return;
+        }
+        // A move between arrays that has met no other edit needs no repair, and so no look at the whole document.
+        let is_plain = self.merge.is_named && !scope.is_away && !scope.is_source && !is_member(&self.address);
+        for (_, note) in theirs.departures().iter().filter(|(dot, _)| !own.contains(dot)) {
+            let live = ours.cargo();
+            let known = note.taken.intersection(own);
+            self.findings.is_due |=
+                !is_plain || note.is_follower || !live.covers(&known) || !self.merge.gone().covers(&live);
+            // A place that never had the value, or has lost it whole, tells nothing about erasures.
+            let had_value = note.takes_all || note.is_follower || is_member(&self.address);
+            if had_value && (!note.is_of_removed || overlaps(&note.taken, &ours.atom_dots())) {
+                self.note_if_erased(known.minus(&live).minus(&ours.hidden_ids()), scope);
+            }
+            // If this replica has never had the value, what it has there belongs to an earlier one.
+            if self.findings.is_due && note.takes_all && !known.is_empty() && !self.holds_other_value(ours, note) {
+                self.findings.unseen.push((note.stamp.id.clone(), live.minus(&note.taken)));
+            }
+        }
+        for (_, arrival) in theirs.arrivals().into_iter().filter(|(dot, _)| !own.contains(dot)) {
+            self.findings.is_due |= !is_plain || !ours.is_bottom();
+            if ours.shows() {
+                self.findings.displaced.push((arrival.stamp.id, ours.cargo()));
+            }
+        }
+        for (_, kind) in theirs.note_kinds().filter(|(dot, _)| !own.contains(dot)) {
+            self.findings.is_due |= matches!(kind, Kind::Overruled | Kind::Spared) || !theirs.lost_moves().is_empty();
+            if kind == Kind::Spared {
+                self.note_removed(&theirs.spared_dots().intersection(self.moved_away()));
+            }
+        }
+    }
+
+    /// Looks at the notes of sets that are new here.
+    fn their_sets(&mut self, ours: &Json<A>, theirs: &Json<A>, scope: Scope) {
+        let own = self.merge.own;
+        let mut news = theirs.notes(&[Kind::Kept, Kind::Guessed, Kind::Replaced]);
+        news.retain(|(dot, _)| !own.contains(dot));
         let live = OnceCell::new();
         let live = || live.get_or_init(|| ours.cargo());
         let dead = |dots: &CausalContext<A>| dots.intersection(own).minus(live());
-        // Of two values that have moved to one member, a repair sends one back.
-        let has_arrival = |place: &Json<A>| place.note_kinds().any(|(_, kind)| kind == Kind::Arrived);
-        let is_collision = |guess: &Note<A>| {
-            has_arrival(ours)
-                && has_arrival(theirs)
-                && !ours.atom_dots().minus(&guess.dots).minus(self.merge.gone()).is_empty()
-        };
-        let is_listed: Vec<bool> =
-            news.iter().map(|(_, note)| note.kind == Kind::Guessed && !is_collision(note)).collect();
-        for ((dot, note), is_listed) in news.iter().zip(is_listed) {
-            self.findings.is_due |= note.kind.stays();
-            match note.kind {
-                Kind::Moved | Kind::Followed => {
-                    self.note_unless_moved(dead(&note.dots));
-                    // If this replica has never had the value, what it has there belongs to an earlier one.
-                    if note.len > 0 && !note.dots.intersection(own).is_empty() && !self.holds_other_value(ours, note) {
-                        self.findings.unseen.push((note.id.clone(), live().minus(&note.dots)));
-                    }
+        for (dot, note) in &news {
+            if note.kind == Kind::Kept {
+                let rewrite = Rewrite::of(note.clone());
+                if dead(&rewrite.void_without).is_empty() {
+                    self.note_if_erased(dead(&rewrite.replaced), scope);
                 }
-                Kind::Kept if dead(&note.other).is_empty() => self.note_unless_moved(dead(&note.dots)),
-                Kind::Spared => self.note_removed(&note.dots.intersection(self.carried(0))),
-                Kind::Arrived if ours.shows() => self.findings.displaced.push((note.id.clone(), live().clone())),
-                Kind::Guessed if ours.shows() && !is_away && is_listed => {
-                    let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
-                    if !unseen.is_empty() || !self.carried(0).covers(&dead(&note.dots)) {
-                        self.list(ours, Some((dot, note.key)), unseen);
-                    }
+            } else if note.kind == Kind::Guessed && ours.shows() && !scope.is_away {
+                // Of two values that have moved to one member, a repair sends one back.
+                let has_other = !ours.atom_dots().minus(&note.dots).minus(self.merge.gone()).is_empty();
+                let is_collision = has_other && ours.has_note(Kind::Arrived) && theirs.has_note(Kind::Arrived);
+                let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
+                if !is_collision && (!unseen.is_empty() || !self.moved_away().covers(&dead(&note.dots))) {
+                    self.list(ours, Some((dot, note.key)), unseen);
                 }
-                _ => {}
             }
         }
-        self.replaced_words(ours, news.iter().filter(|(_, note)| note.kind == Kind::Replaced && !is_away).collect());
+        if !scope.is_away {
+            self.replaced_words(ours, news.iter().filter(|(_, note)| note.kind == Kind::Replaced).collect());
+        }
     }
 
     /// Returns whether the source of a move holds what was put there later, or another record that was put there concurrently.
-    fn holds_other_value(&self, ours: &Json<A>, moved: &Note<A>) -> bool {
-        let stays = |place: &Json<A>| !place.atom_dots().minus(&moved.dots).minus(self.merge.gone()).is_empty();
+    fn holds_other_value(&self, ours: &Json<A>, moved: &Departure<A>) -> bool {
+        let stays = |place: &Json<A>| !place.atom_dots().minus(&moved.taken).minus(self.merge.gone()).is_empty();
         let has_other_id = ID_NAMES.iter().filter_map(|name| ours.key(name)).any(stays);
-        let arrivals = ours.note_kinds().filter(|(_, kind)| *kind == Kind::Arrived).count();
         // A node may load changes before their causes.
-        let is_back = ours.notes(&[Kind::Arrived]).iter().any(|(_, arrival)| arrival.at > moved.at);
-        is_back || (matches!(self.address.last(), Some(Link::Key(_))) && stays(ours) && (has_other_id || arrivals > 1))
+        let is_back = ours.arrival_rank() > moved.stamp.rank;
+        is_back || (is_member(&self.address) && stays(ours) && (has_other_id || ours.arrivals().len() > 1))
     }
 
-    /// Notes dots that the state lacks as removed, except those that its own moves have taken.
-    fn note_unless_moved(&mut self, dots: CausalContext<A>) {
-        if !dots.is_empty() {
-            self.note_removed(&dots.minus(self.carried(0)));
+    /// Notes dots that the state lacks as erased, unless they have moved, or were dropped with a whole element.
+    fn note_if_erased(&mut self, dots: CausalContext<A>, scope: Scope) {
+        // The journal knows that of a removed element.
+        if scope.discarded_at.is_none() && !dots.is_empty() {
+            self.note_removed(&dots.minus(self.moved_away()));
+            self.dropped.union(&self.findings.journal.dropped_inside(&self.address));
         }
     }
 
     fn note_removed(&mut self, dots: &CausalContext<A>) {
-        self.findings.removed.union(dots);
+        self.erased.union(dots);
         self.findings.is_due |= !dots.is_empty();
     }
 
-    /// Looks at the notes that the delta's author may not have seen. Releases without repairs need that.
-    fn our_notes(&mut self, (ours, is_removed): (&Json<A>, bool), theirs: &Json<A>) {
-        for (dot, note) in ours.notes(&[Kind::Moved, Kind::Followed, Kind::Kept, Kind::Guessed]) {
-            self.findings.is_due |= is_removed && note.kind == Kind::Moved && !theirs.is_bottom();
-            if !self.merge.is_exact || self.merge.theirs.contains(dot) {
+    /// Looks at the notes that the delta's author may not have seen.
+    fn our_notes(&mut self, ours: &Json<A>, theirs: &Json<A>, scope: Scope) {
+        self.findings.is_due |= scope.is_away && ours.has_note(Kind::Moved) && !theirs.is_bottom();
+        if !self.merge.is_exact || scope.is_being_removed {
+            return;
+        }
+        let merge = self.merge;
+        let mut copied = CausalContext::new();
+        for (_, note) in ours.departures().iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
+            copied.union(&note.taken);
+        }
+        for (dot, note) in ours.notes(&[Kind::Kept, Kind::Guessed]) {
+            if merge.theirs.contains(dot) {
                 continue;
             }
             if note.kind == Kind::Guessed {
-                // An edit that has seen the guess has a later time. An undo restores old timestamps, so its change's counts too.
-                let is_earlier = self.merge.change_ms.is_some_and(|change_ms| change_ms <= note.at.millis())
-                    && (Hlc(1)..note.at).contains(&theirs.latest());
-                if is_earlier && theirs.note_kinds().next().is_none() {
-                    let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
-                    if !edits.is_empty() {
-                        self.list(theirs, Some((dot, note.key)), edits);
-                    }
-                }
-            } else if !note.dots.intersection(self.merge.theirs).is_empty()
-                && (note.kind != Kind::Kept || note.other.intersection(self.merge.gone()).is_empty())
-            {
-                self.note_removed(&note.dots.intersection(self.merge.gone()).minus(self.carried(1)));
+                self.edit_before_guess(theirs, dot, &note);
+                continue;
             }
+            let rewrite = Rewrite::of(note);
+            if overlaps(&rewrite.replaced, merge.theirs) && !overlaps(&rewrite.void_without, merge.gone()) {
+                copied.union(&rewrite.replaced);
+            }
+        }
+        if overlaps(&copied, merge.theirs) {
+            self.gone.union(&copied.intersection(merge.gone()).minus(self.delta.carried()));
         }
     }
 
-    /// Notes an element whole if the delta removes it, and has not seen all its edits.
-    fn removed_element(&mut self, array: &Json<A>, element: &Json<A>) {
-        let (Some(Link::Item(id)), Some(list)) = (self.address.last(), array.fields.array.store()) else { return };
-        let is_removed = |dot| self.merge.theirs.contains(dot) && self.merge.gone().contains(dot);
-        if element.shows() && list.presence_of(id).all(is_removed) {
-            let mut edits = element.edits_among(&element.dots().minus(self.merge.gone()));
-            // The edits in an element that was removed before are no part of the value.
-            element.each_place(&mut |_, place, is_removed| {
-                if is_removed {
-                    edits = edits.minus(&place.dots());
-                }
-            });
-            if !edits.is_empty() && !element.dots().intersection(self.merge.gone()).is_empty() {
-                self.list(element, None, edits);
+    /// Lists an edit that has not seen a guess at its place. Releases without repairs need that.
+    fn edit_before_guess(&mut self, theirs: &Json<A>, dot: &Dot<A>, guess: &Note<A>) {
+        // An edit that has seen the guess has a later time. An undo restores old timestamps, so its change's counts too.
+        let is_earlier = self.merge.change_ms.is_some_and(|change_ms| change_ms <= guess.at.millis())
+            && (Hlc(1)..guess.at).contains(&theirs.latest());
+        if is_earlier && theirs.note_kinds().next().is_none() {
+            let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
+            if !edits.is_empty() {
+                self.list(theirs, Some((dot, guess.key)), edits);
             }
         }
     }

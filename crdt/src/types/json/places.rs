@@ -1,16 +1,25 @@
 //! Finds places by their addresses, and records by their ids.
 
-use causal::Actor;
+use causal::{Actor, Dot};
 use serde_json::Value;
 
 use crate::kernel::repair::{Address, Link};
 use crate::types::json::Json;
 use crate::types::json::align::ID_NAMES;
-use crate::{Edit, Error, PathSegment};
+use crate::{DotStore as _, Edit, Error, PathSegment};
 
 /// A callback that gets a place with its address, and whether it is an element that was removed.
 type Visit<'v, 'j, A> = dyn FnMut(&[Link<A>], &'j Json<A>, bool) + 'v;
-type Change<'c, A> = dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<(), Error<A>> + 'c;
+pub(super) type Change<'c, A> = dyn FnMut(&mut Edit<'_, Json<A>>) -> Result<(), Error<A>> + 'c;
+
+pub(super) fn is_member<A>(address: &[Link<A>]) -> bool {
+    matches!(address.last(), Some(Link::Key(_)))
+}
+
+/// Returns the array of an element. A member is its own container.
+pub(super) fn container_of<A>(address: &[Link<A>]) -> &[Link<A>] {
+    if let [array @ .., Link::Item(_)] = address { array } else { address }
+}
 
 impl<A: Actor> Json<A> {
     /// Iterates over the places directly inside, whether or not they show, by ascending link. Each comes with whether it is
@@ -31,6 +40,41 @@ impl<A: Actor> Json<A> {
 
     pub(super) fn place_at(&self, address: &[Link<A>]) -> Option<&Self> {
         address.iter().try_fold(self, |place, link| place.place(link).map(|(inner, _)| inner))
+    }
+
+    /// Like [`Self::place_at`], for a place that may hold only tombstones and resets. It returns a copy.
+    pub(super) fn stored_at(&self, address: &[Link<A>]) -> Option<Self> {
+        match address {
+            [] => Some(self.clone()),
+            [Link::Key(key), rest @ ..] => self.fields.object.store()?.find(key)?.stored_at(rest),
+            [Link::Item(id), rest @ ..] => {
+                self.fields.array.store()?.read_stored(id, &|value| value.stored_at(rest))?
+            }
+        }
+    }
+
+    /// Returns whether an element is in its array, or a member has a value. The container need not show.
+    pub(super) fn is_present(&self, address: &[Link<A>]) -> bool {
+        let Some((link, container)) = address.split_last() else { return true };
+        let Some((place, is_removed)) = self.place_at(container).and_then(|it| it.place(link)) else { return false };
+        if is_member(address) { place.shows() } else { !is_removed }
+    }
+
+    /// Returns whether an address is that of a removed element, which has at most the edits that its removal had not seen.
+    pub(super) fn is_discarded(&self, address: &[Link<A>]) -> bool {
+        let is_whole = |place: &Self| place.shows() && !place.is_remnant();
+        !is_member(address) && !self.is_present(address) && !self.place_at(address).is_some_and(is_whole)
+    }
+
+    /// Returns whether a place or one around it is discarded.
+    pub(super) fn is_discarded_within(&self, address: &[Link<A>]) -> bool {
+        (1..=address.len()).any(|len| self.is_discarded(&address[..len]))
+    }
+
+    /// Returns the slot at which an element shows.
+    pub(super) fn slot_of(&self, address: &[Link<A>]) -> Option<Dot<A>> {
+        let [array @ .., Link::Item(id)] = address else { return None };
+        self.place_at(array)?.fields.array.store()?.slot_of_item(id)
     }
 
     /// Visits this place and all inside it, by ascending address.
@@ -82,6 +126,11 @@ impl<A: Actor> Json<A> {
         }
     }
 
+    /// Returns the id of the innermost record at or around an address.
+    pub(super) fn record_around(&self, address: &[Link<A>]) -> Option<Value> {
+        (0..=address.len()).rev().find_map(|len| self.place_at(&address[..len])?.id())
+    }
+
     /// Returns the first record in the array whose id has this JSON text. O(n).
     pub(super) fn record(&self, id: &str) -> Option<&Self> {
         let id: Value = serde_json::from_str(id).ok()?;
@@ -97,6 +146,22 @@ impl<A: Actor> Edit<'_, Json<A>> {
             [Link::Key(key), rest @ ..] => self.members().at(key).at_address(rest, change),
             [Link::Item(id), rest @ ..] => self.list().into_item(id.clone()).at_address(rest, change),
         }
+    }
+
+    /// Takes an element out of its array, and leaves its value. No later step of the edit may use an index.
+    pub(super) fn hide(&mut self, address: &[Link<A>]) -> Result<(), Error<A>> {
+        let [array @ .., Link::Item(id)] = address else { return Ok(()) };
+        self.at_address(array, &mut |array| array.list().hide_item(id))
+    }
+
+    /// Removes an element with its value, whether or not it shows.
+    pub(super) fn discard_element(&mut self, address: &[Link<A>]) -> Result<(), Error<A>> {
+        self.hide(address)?;
+        // Others tell the removal of an element from edits inside it by its id, so this names the id even if it is gone.
+        if let Some(Link::Item(id)) = address.last() {
+            self.session.context.insert(id.clone());
+        }
+        self.at_address(address, &mut |element| element.clear())
     }
 
     /// Returns the index of the element that a segment names, including this edit's changes. The first searches of an edit

@@ -16,8 +16,8 @@ use crate::types::json::atom::Atom;
 use crate::types::json::body::Body;
 use crate::types::json::creations::creations;
 use crate::types::json::flat::Flat;
-use crate::types::json::follow::Moves;
-use crate::types::json::notes::Kind;
+use crate::types::json::moves::graph::Moves;
+use crate::types::json::notes::{Kind, Note};
 use crate::types::json::observe::Observer;
 use crate::types::json::{Atoms, INITIAL, Json};
 use crate::{
@@ -196,7 +196,8 @@ impl<A: Actor> DotStore for Json<A> {
             // These notes are for edits that arrive later.
             let leaves = place.session.is_erasing;
             let stays = |kind: Kind| kind.stays() || (!leaves && matches!(kind, Kind::Kept | Kind::Resolved));
-            place.counter().clear_except(|marks| Kind::of(marks).is_some_and(stays))?;
+            let is_reinsertion = |marks: &[_]| Note::from_marks(marks).is_some_and(|note| note.is_reinsertion());
+            place.counter().clear_except(|marks| Kind::of(marks).is_some_and(stays) && !is_reinsertion(marks))?;
         } else {
             place.fields().field(|it| &it.increments, |it| &mut it.increments).clear()?;
         }
@@ -252,7 +253,8 @@ impl<A: Actor> DotStore for Json<A> {
             }
             Ok(!listed.is_empty()
                 || root.repair_words()?
-                || Moves::of(self, seen, derivation).repair(root, findings)?)
+                || Moves::of(self, seen, derivation).repair(root, findings)?
+                || root.repair_reinsertions(self)?)
         };
         // A failure ends the search, and fails the edit.
         let is_made = Edit { base: Some(self), delta: &mut delta, session, depth: 0 }.or_fail_all(step);
@@ -319,7 +321,7 @@ impl<A: Actor> DotStore for Json<A> {
         if std::mem::replace(&mut renames.is_in_json, true) {
             return Self::revert_place(place, step, renames);
         }
-        let outcome = place.revert_moves(step, renames);
+        let outcome = place.undo(step, renames);
         renames.is_in_json = false;
         outcome
     }
@@ -333,7 +335,9 @@ impl<A: Actor> Json<A> {
         step: [&Self; 2],
         renames: &mut Renames<A>,
     ) -> Result<(), Error<A>> {
-        let is_new_record = place.depth > 0 && !step[0].fields.atoms.is_empty() && step[0].id().is_some();
+        // With derived names, the plan of the undo has left such a record out.
+        let is_unplanned = place.depth > 0 && place.session.derivation.is_none();
+        let is_new_record = is_unplanned && step[0].has_atoms() && step[0].id().is_some();
         if renames.is_undo && is_new_record && step[1].is_bottom() && place.has_edits_of_others(step[0]) {
             return Ok(());
         }
@@ -352,13 +356,28 @@ impl<A: Actor> Json<A> {
                 DotStore::revert(&mut fields.field(|it| &it.$field, |it| &mut it.$field), step, renames)?;
             )+};
         }
-        revert!(increments array object);
+        let mark = renames.mark();
+        revert!(increments array);
+        let slots: CausalContext<A> = removed.array.or_empty().written_slots().into_values().collect();
+        let mut restored_slots = renames.added_since(mark);
+        restored_slots.retain(|(old, ..)| slots.contains(old));
+        revert!(object);
         place.revert_words(step, renames)?;
         let mut fields = place.fields();
         for (old, atom) in removed.atoms.iter().filter(|(dot, _)| is_restored && opening.get(dot).is_none()) {
             renames.add(old.clone(), 1, fields.field(|it| &it.atoms, |it| &mut it.atoms).mint(|_| as_edit(atom))?);
         }
+        // After a move, opposite increments undo a counter. Their sum of zero would still show.
+        if added.increments.shows() && !removed.increments.shows() && place.session.derivation.is_some() {
+            let counter = place.counter().current();
+            if counter.runs().count() > 1 && counter.exact() == Default::default() {
+                place.counter().clear_except(|_| true)?;
+            }
+        }
+        // The note comes after the last atom, because it is no part of the creation.
+        place.note_reinsertion(restored_slots, CausalContext::new())?;
         place.revert_kept(step[0], renames)?;
+        place.revert_dismissals(step)?;
         let is_container = |kind: &Atom| matches!(kind, Atom::Object | Atom::Array | Atom::Text);
         let containers = added.atoms.iter().filter(|(_, atom)| renames.is_undo && is_container(&atom.value));
         if containers.clone().next().is_some() {

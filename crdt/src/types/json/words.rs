@@ -14,6 +14,7 @@ use crate::kernel::repair::Link;
 use crate::kernel::undo::Renames;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::observe::Observer;
+use crate::types::json::reinsertions::Originals;
 use crate::types::json::{Json, align, conflicts};
 use crate::{DotStore, Edit, Error};
 
@@ -148,7 +149,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             }
         }
         // The sets of others keep the words that they have replaced while those were removed.
-        if added.note_kinds().next().is_none() && !removed.fields.text.is_bottom() {
+        if !added.has_note(Kind::Replaced) && !removed.fields.text.is_bottom() {
             let sets = self.base.map(|base| base.notes(&[Kind::Replaced])).unwrap_or_default();
             for (_, note) in sets.iter().filter(|(_, note)| note.at != UNDONE) {
                 let all = restored.get_or_insert_with(|| removed.fields.text.dots());
@@ -157,7 +158,15 @@ impl<A: Actor> Edit<'_, Json<A>> {
         }
         let part = restored.map(|dots| removed.fields.text.part(&dots));
         let step = [&added.fields.text, part.as_ref().unwrap_or(&removed.fields.text)];
+        let mark = renames.mark();
         DotStore::revert(&mut self.fields().field(|it| &it.text, |it| &mut it.text), step, renames)?;
+        if let Some(base) = self.base.filter(|base| base.has_note(Kind::Kept) && !step[0].is_bottom()) {
+            self.remove_characters(base, &Originals::new(&base.reinsertions()).equivalents(&step[0].dots()));
+        }
+        // Concurrent sets and creations are settled as wholes.
+        if notes.is_empty() && !removed.has_atoms() {
+            self.note_reinsertion(renames.added_since(mark), CausalContext::new())?;
+        }
         let Some(base) = self.base.filter(|_| !notes.is_empty()) else { return Ok(()) };
         let (now, earlier, back) = (renames.with_pending(), base.notes(&[Kind::Replaced]), step[1].dots());
         for (_, mut note) in notes {
@@ -326,7 +335,7 @@ impl<A: Actor> Observer<'_, A> {
             }
             let is_cut =
                 (claimed.len() as u64) < note.len && self.merge.own.covers(&note.dots) && !note.other.is_empty();
-            let is_cut = is_cut && self.carried(0).intersection(&note.dots).is_empty();
+            let is_cut = is_cut && self.moved_away().intersection(&note.dots).is_empty();
             let is_joined = |one: usize, other: usize| is_in_word(characters[one]) && is_in_word(characters[other]);
             let touches = |at: &usize| match (claimed.first(), claimed.last()) {
                 (Some(first), _) if at < first => at + 1 == *first && is_joined(*at, *first),

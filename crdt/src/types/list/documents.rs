@@ -1,10 +1,13 @@
 //! The operations on a [`List`] that only a JSON value needs.
 
+use std::collections::BTreeMap;
+
 use causal::{Actor, CausalContext, Dot, Hlc};
 use smallvec::SmallVec;
 
 #[cfg(feature = "hub")]
 use crate::kernel::rebase::Rebase;
+use crate::kernel::renaming::Pairs;
 use crate::sequence::seq::appended::Role;
 use crate::types::list::{Item, ItemId, List, Slot};
 use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq};
@@ -74,6 +77,11 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         self.items.entries().get(&ItemId(id.clone())).map(|item| (&item.value, !item.present.is_empty()))
     }
 
+    /// Reads the value of an item, also if that holds only tombstones and resets.
+    pub(crate) fn read_stored<R>(&self, id: &Dot<A>, read: &dyn Fn(&S) -> R) -> Option<R> {
+        self.items.find(&ItemId(id.clone())).map(|item| read(&item.value))
+    }
+
     /// Visits the value of every item, present or not.
     pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
         self.items.each_value(|item| visit(&item.value));
@@ -103,10 +111,26 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
             .flat_map(|item| item.present.iter().map(|(dot, _)| dot))
     }
 
-    /// Returns the dots by which an item is present, and those of its slots. O(n).
-    pub(crate) fn dots_of_element(&self, id: &Dot<A>) -> CausalContext<A> {
-        let slots = self.slots.dotted().filter(|(_, slot)| slot.item.0 == *id).map(|(dot, _)| dot);
-        slots.chain(self.presence_of(id).cloned()).collect()
+    pub(crate) fn position_of_slot(&self, slot: &Dot<A>) -> Option<(usize, bool)> {
+        self.view().position_of(slot)
+    }
+
+    pub(crate) fn slot_of_item(&self, id: &Dot<A>) -> Option<Dot<A>> {
+        self.slot_of(&ItemId(id.clone()))
+    }
+
+    /// In a delta: returns the slot of each item that has one.
+    pub(crate) fn written_slots(&self) -> BTreeMap<Dot<A>, Dot<A>> {
+        crate::btree::collect(self.slots.dotted().map(|(dot, slot)| (slot.item.0.clone(), dot)))
+    }
+
+    /// In a delta: returns the slot of an item. O(n) if the item had moved within the list.
+    pub(crate) fn written_slot(&self, id: &Dot<A>) -> Option<Dot<A>> {
+        let first = ItemId(id.clone()).first_slot();
+        if self.slots.value_of(&first).is_some_and(|slot| slot.item.0 == *id) {
+            return Some(first);
+        }
+        self.slots.dotted().find(|(_, slot)| slot.item.0 == *id).map(|(dot, _)| dot)
     }
 
     /// Iterates over the elements that a delta moves, or whose values it touches.
@@ -193,6 +217,39 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
         let (Some(base), id) = (self.base, ItemId(id.clone())) else { return Ok(()) };
         self.slots().remove_hidden(&base.slots, &base.slots_of(&id).into_iter().collect());
         self.presence(id).clear()
+    }
+
+    /// Inserts an element directly behind a slot, live or not, and returns its id and its slot. No later step of the edit may
+    /// use an index.
+    pub(crate) fn insert_behind(&mut self, slot: &Dot<A>) -> Result<(Dot<A>, Dot<A>), Error<A>> {
+        let id = self.session.mint()?;
+        self.items().at(ItemId(id.clone())).delta.present.insert(id.clone(), ());
+        self.move_behind(&id, slot).map(|new_slot| (id, new_slot))
+    }
+
+    /// Like [`Self::insert_behind`], for an element of the list.
+    pub(crate) fn move_behind(&mut self, id: &Dot<A>, slot: &Dot<A>) -> Result<Dot<A>, Error<A>> {
+        let new = Slot { item: ItemId(id.clone()), at: self.now() };
+        if let Some(base) = self.base {
+            self.slots().remove_hidden(&base.slots, &base.slots_of(&new.item).into_iter().collect());
+        }
+        self.slots().insert_behind(slot, Some(new))
+    }
+
+    /// Moves live slots directly behind another. They keep their times, so a concurrent move wins.
+    pub(crate) fn shift_slots(&mut self, left: &Dot<A>, slots: &[Dot<A>]) -> Result<Pairs<A>, Error<A>> {
+        let Some(base) = self.base else { return Ok(Pairs::new()) };
+        for slot in slots.iter().filter_map(|dot| base.slots.value_of(dot)) {
+            self.slots().remove_hidden(&base.slots, &base.slots_of(&slot.item).into_iter().collect());
+        }
+        self.slots().copy_behind(left, slots)
+    }
+
+    /// Returns the id of a new item that is not present, and that has the former index of another.
+    pub(crate) fn insert_hidden(&mut self, beside: &Dot<A>) -> Result<Dot<A>, Error<A>> {
+        let id = self.session.mint()?;
+        self.slots().insert_behind(&ItemId(beside.clone()).first_slot(), None)?;
+        Ok(id)
     }
 
     /// Lets the later steps of this edit see a copy that is in its delta already.

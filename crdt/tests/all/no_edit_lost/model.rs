@@ -179,6 +179,12 @@ fn tokens(value: &Value, path: &Path) -> Vec<(String, Path)> {
     found
 }
 
+fn ids_in(value: &Value) -> Vec<u32> {
+    let mut ids = Vec::new();
+    visit(value, &mut Vec::new(), &mut |_, it| ids.extend(it["id"].as_u64().map(|id| id as u32)));
+    ids
+}
+
 /// Returns the tokens that show or are listed.
 fn known(view: &View) -> BTreeSet<String> {
     let listed = view.conflicts.iter().flat_map(|(_, path, values)| values.iter().flat_map(|it| tokens(it, path)));
@@ -209,6 +215,9 @@ pub(crate) struct Model {
     /// The removed records that were restored. They come back with all that concurrent sets have written in them.
     restored: BTreeSet<u32>,
     resolved: BTreeSet<String>,
+    /// The records that have moved, and those that were in a record when it was removed. One that is both may stay.
+    moved: BTreeSet<u32>,
+    orphans: BTreeSet<u32>,
     /// Everything that has happened, for a report.
     log: Vec<String>,
 }
@@ -227,9 +236,23 @@ impl Model {
         for id in 3..6 {
             records.extend([format!("r{id}"), format!("t{id}"), format!("t{}", id + 3)].map(|it| (it, id)));
         }
-        let (replaced, rewritten, chosen, restored, resolved) = Default::default();
+        let (replaced, rewritten, chosen, restored, resolved, moved, orphans) = Default::default();
         let (random, log) = (fastrand::Rng::with_seed(seed), vec![format!("seed {seed}, {edits:?}")]);
-        Self { random, edits, next: 10, bits: 0, records, replaced, rewritten, chosen, restored, resolved, log }
+        Self {
+            random,
+            edits,
+            next: 10,
+            bits: 0,
+            records,
+            replaced,
+            rewritten,
+            chosen,
+            restored,
+            resolved,
+            moved,
+            orphans,
+            log,
+        }
     }
 
     fn token(&mut self, record: u32) -> String {
@@ -311,6 +334,7 @@ impl Model {
                     "kids" => inside(&inside(parent, "kids"), index_in(&mut self.random, &target["kids"])?),
                     column => vec![column.segment(), index_in(&mut self.random, &view.value[column])?.segment()],
                 };
+                self.moved.extend(ids_in(record));
                 (Step::Move(path, to), false)
             }
             11 | 12 => {
@@ -328,7 +352,10 @@ impl Model {
                 }
                 (Step::Set(inside(&path, "notes"), (words.join(" ") + " ").into()), true)
             }
-            13 if id > 0 => (Step::Remove(path), true),
+            13 if id > 0 => {
+                self.orphans.extend(ids_in(&record["kids"]));
+                (Step::Remove(path), true)
+            }
             14 => {
                 let index = self.random.choice(0..record[scalars].as_array()?.len())?;
                 (Step::Remove(inside(&inside(&path, scalars), index)), true)
@@ -436,6 +463,8 @@ impl Model {
             self.require(after.conflicts.iter().all(|(other, ..)| other != id), || "not resolved".into(), &after);
             self.resolved.insert(id.clone());
         } else if let Step::Undo = step {
+            let shown = ids_in(&before.value);
+            self.restored.extend(ids_in(&after.value).into_iter().filter(|id| !shown.contains(id)));
             self.rewritten.extend(new.difference(&old).chain(is.difference(&was)).cloned());
         }
         // What shows only as a conflict becomes a value again if an edit takes it out of that.
@@ -475,7 +504,9 @@ impl Model {
             let view = world.read(writer);
             self.check(&view, &written);
             for (token, path) in tokens(&view.value, &Vec::new()) {
-                let is_restored = self.records.get(&token).is_some_and(|it| self.restored.contains(it));
+                let is_restored = self.records.get(&token).is_some_and(|it| {
+                    self.restored.contains(it) || (self.moved.contains(it) && self.orphans.contains(it))
+                });
                 let is_back = self.replaced.contains(&token) && !self.rewritten.contains(&token) && !is_restored;
                 self.require(!is_back || Self::is_listed(&view, &path), || format!("{token} has come back"), &view);
             }

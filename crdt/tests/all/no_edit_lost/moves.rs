@@ -140,6 +140,22 @@ fn undo_moves_a_record_back_with_the_edits_of_others() {
 }
 
 #[test]
+fn reordering_shows_after_two_replicas_have_undone_the_removal_of_an_array() {
+    for seed in 0..8 {
+        let mut environment = super::Environment::new(seed);
+        let mut docs = [(); 2].map(|()| environment.empty_peer(&crdt::Memory::default()));
+        set(&mut docs[0], "list", json!([1, 2, 3]));
+        merged(&mut docs);
+        for doc in &mut docs {
+            doc.edit(|root| root.remove("list")).unwrap();
+            doc.undo().unwrap();
+        }
+        shift(&mut docs[0], "list.0", "list.3");
+        assert_eq!(merged(&mut docs), (json!({"list": [2, 3, 1]}), vec![]), "seed {seed}");
+    }
+}
+
+#[test]
 fn records_of_different_kinds_with_one_id_do_not_move() {
     let mut docs = pair(json!({"users": [{"id": 1, "name": "Ann"}], "posts": []}));
     docs[0].edit(|root| root.set(json!({"users": [], "posts": [{"id": 1, "title": "Hi"}]}))).unwrap();

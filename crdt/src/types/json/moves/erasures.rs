@@ -1,0 +1,175 @@
+//! Removes the copies of what was removed inside a value while the value moved.
+
+use causal::Actor;
+
+use crate::kernel::repair::{Address, Findings, Link};
+use crate::types::json::Json;
+use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
+use crate::types::json::moves::rivals::beats;
+use crate::types::json::notes::{Kind, Note};
+use crate::types::json::places::is_member;
+use crate::{Counter, DotStore as _, Edit, Error};
+
+/// Dots that have gone through a move.
+pub(super) struct Passage<'m, A> {
+    pub(super) through: &'m Move<A>,
+    pub(super) dots: Dots<A>,
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the dots of a member that was removed while it moved here. They stay, as a conflict.
+    pub(crate) fn spared_dots(&self) -> Dots<A> {
+        let mut dots = Dots::new();
+        for (_, note) in self.notes(&[Kind::Spared]) {
+            dots.union(&note.dots);
+        }
+        dots
+    }
+}
+
+impl<A: Actor> Moves<'_, A> {
+    pub(super) fn take_erasures_along<'m>(
+        &'m self,
+        root: &mut Edit<'_, Json<A>>,
+        mut passages: Vec<Passage<'m, A>>,
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        let mut erased = self.second_copies();
+        erased.union(&findings.removed);
+        erased.union(&findings.journal.erased);
+        if erased.is_empty() && findings.journal.dropped.is_empty() {
+            return Ok(false);
+        }
+        passages.extend(self.all.iter().map(|it| Passage { through: it, dots: it.carried.clone() }));
+        // Edits inside an element go before its removal, so that a conflict of its copy has them.
+        let all = self.state.dots();
+        let mut live = self.with_all_copies(erased, &passages, &mut findings.removed_elements).intersection(&all);
+        if live.is_empty() {
+            let dropped = findings.journal.dropped.clone();
+            live = self.with_all_copies(dropped, &passages, &mut findings.removed_elements).intersection(&all);
+        }
+        if live.is_empty() {
+            return Ok(false);
+        }
+        let spared = self.spare_whole_values(&mut live);
+        self.erase(root, &live, &spared)?;
+        Ok(true)
+    }
+
+    /// Makes conflicts of removed elements that have moved to members, where they had these dots.
+    pub(super) fn remove_members(&self, root: &mut Edit<'_, Json<A>>, dots: Dots<A>) -> Result<bool, Error<A>> {
+        if dots.is_empty() {
+            return Ok(false);
+        }
+        let onward = self.all.iter().filter(|it| !self.outlives_removal(it));
+        let passages: Vec<_> = onward.map(|it| Passage { through: it, dots: it.carried.clone() }).collect();
+        let copies = self.with_all_copies(dots, &passages, &mut Vec::new());
+        let mut atoms = Dots::new();
+        for place in self.arrivals.values().filter_map(|(address, _)| self.state.place_at(address)) {
+            if copies.covers(&place.atom_dots()) {
+                atoms.union(&place.atom_dots());
+            }
+        }
+        let spared = self.spare_whole_values(&mut atoms);
+        self.erase(root, &atoms, &spared)?;
+        Ok(!spared.is_empty())
+    }
+
+    fn erase(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        dots: &Dots<A>,
+        spared: &[(&Address<A>, Note<A>)],
+    ) -> Result<(), Error<A>> {
+        root.erase(&self.state.part(dots))?;
+        for (address, note) in spared {
+            root.hide(address)?;
+            root.put_note_at(address, note)?;
+        }
+        Ok(())
+    }
+
+    /// Adds to erased dots their copies, and the copies of those. Where that reaches an element that has moved, it is the
+    /// element's removal instead.
+    fn with_all_copies(
+        &self,
+        mut erased: Dots<A>,
+        passages: &[Passage<'_, A>],
+        removed_elements: &mut Vec<Address<A>>,
+    ) -> Dots<A> {
+        let mut rewrites = Vec::new();
+        let mut spared = Dots::new();
+        self.state.each_open_place(&mut |_, place, _| {
+            rewrites.extend(place.rewrites());
+            spared.union(&place.spared_dots());
+        });
+        let mut news = erased.clone();
+        while !news.is_empty() {
+            let mut copies = Dots::new();
+            for Passage { through: it, dots } in passages {
+                let is_erased = |link: &Link<A>| matches!(link, Link::Item(id) if erased.contains(id));
+                if it.source.last().is_some_and(is_erased) && !removed_elements.contains(&it.source) {
+                    removed_elements.push(it.source.clone());
+                }
+                if overlaps(dots, &news) && !it.source.iter().any(is_erased) {
+                    copies.union(&self.renaming(it).dots(&dots.intersection(&news)));
+                }
+            }
+            news = copies.minus(&erased).minus(&spared);
+            // Whether a rewrite is void is known only once all moves have been followed.
+            if news.is_empty() {
+                for rewrite in &rewrites {
+                    if !overlaps(&rewrite.void_without, &erased) && !overlaps(&rewrite.void_without, &spared) {
+                        news.union(&rewrite.copies_of(&erased).minus(&erased).minus(&spared));
+                    }
+                }
+            }
+            erased.union(&news);
+        }
+        erased.minus(&spared)
+    }
+
+    /// Takes the values that were removed whole as members out of the erased dots, so that they become conflicts. Returns their
+    /// places, and the notes for those.
+    fn spare_whole_values(&self, erased: &mut Dots<A>) -> Vec<(&Address<A>, Note<A>)> {
+        let mut notes = Vec::new();
+        for (address, arrival) in self.arrivals.values() {
+            let Some(place) = self.state.place_at(address) else { continue };
+            let mut value = place.atom_dots();
+            // A number that was only added to has no atom. Its element would stay, and read as `null`.
+            if value.is_empty() && !is_member(address) {
+                value.extend(place.increments().into_iter().flat_map(Counter::runs).map(|(tally, _)| tally));
+            }
+            // The removal of an element leaves its contents in the journal.
+            let is_in_element = address.iter().any(|link| matches!(link, Link::Item(id) if erased.contains(id)));
+            if value.is_empty() || !erased.covers(&value) || is_in_element {
+                continue;
+            }
+            let dots = erased.intersection(&place.dots());
+            *erased = erased.minus(&dots);
+            // A member without atoms is a remnant.
+            if is_member(address) {
+                erased.union(&value);
+            }
+            notes.push((address, Note { dots, ..arrival.stamp.to_note(Kind::Spared) }));
+        }
+        notes
+    }
+
+    /// Returns the copies of edits that have followed a move, while another replica has sent them after a later move of the
+    /// value from the same place.
+    fn second_copies(&self) -> Dots<A> {
+        let mut copies = Dots::new();
+        for earlier in &self.all {
+            for later in self.at(&earlier.source) {
+                if later.stamp().order() > earlier.stamp().order() && !beats(later, earlier) {
+                    let twice = earlier.carried.intersection(&later.carried);
+                    copies.union(
+                        &self.renaming(earlier).dots(&twice.minus(&earlier.note.taken).minus(&later.note.taken)),
+                    );
+                }
+            }
+        }
+        copies
+    }
+}

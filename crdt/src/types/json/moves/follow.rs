@@ -1,0 +1,262 @@
+//! Takes concurrent edits from the source of a move to its destination.
+//!
+//! The dots of their copies are derived from their own and from the move's key. So an edit counts once, however many replicas
+//! take it along.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use causal::{Actor, Dot};
+
+use crate::kernel::renaming::{FIRST_DERIVED, Renaming, from_counter};
+use crate::kernel::repair::{Address, Findings, Link};
+use crate::types::json::Json;
+use crate::types::json::copy::{Copy, Layout};
+use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
+use crate::types::json::moves::notes::Departure;
+use crate::types::json::places::is_member;
+use crate::{DotStore as _, Edit, Error};
+
+/// What is taken along.
+pub(super) struct Load<'l, A: Actor> {
+    /// The contents of the source.
+    pub(super) from: Option<&'l Json<A>>,
+    pub(super) dots: &'l Dots<A>,
+    /// The note to leave at the source, which lacks these dots so far.
+    pub(super) note: Departure<A>,
+}
+
+impl<'l, A: Actor> Load<'l, A> {
+    pub(super) fn following(it: &Move<A>, from: Option<&'l Json<A>>, dots: &'l Dots<A>) -> Self {
+        Self { from, dots, note: Departure { is_follower: true, ..Departure::new(it.stamp().clone()) } }
+    }
+}
+
+/// What has become of the value of a move.
+pub(super) struct Way<'m, A> {
+    /// The later moves that it has gone through, or must still follow.
+    moves: Vec<&'m Move<A>>,
+    /// The place where it is.
+    pub(super) now: Address<A>,
+}
+
+impl<A: Actor> Moves<'_, A> {
+    /// Copies the edits at sources to the destinations of their moves. Those of an inner source go first. One step takes as
+    /// many as have nothing to do with each other.
+    pub(super) fn take_edits_along(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        let mut waiting = BTreeSet::new();
+        for (index, it) in self.all.iter().enumerate() {
+            if !self.pending(it, findings).is_empty() {
+                waiting.insert((Reverse(it.source.len()), it.stamp().order(), index));
+            }
+        }
+        let mut changed = BTreeSet::<&[Link<A>]>::new();
+        for (.., index) in waiting {
+            let it = &self.all[index];
+            let (Some(way), Some(target)) = (self.way(it, findings), self.destination(it.id())) else { continue };
+            let cargo = self.pending(it, findings);
+            let is_apart = way.moves.is_empty() && !is_nested(&changed, &it.source) && !is_nested(&changed, target);
+            if !changed.is_empty() && !is_apart {
+                break;
+            }
+            if let Some(end) = way.moves.iter().position(|next| next.id() == it.id() && next.source == it.source) {
+                if self.break_cycle(root, &way.moves[..=end], findings)? {
+                    return Ok(true);
+                }
+                continue;
+            }
+            if self.has_room(it, &way) {
+                self.carry(root, it, Load::following(it, self.state.place_at(&it.source), &cargo), findings)?;
+                changed.extend([&it.source[..], target]);
+                if !way.moves.is_empty() {
+                    break;
+                }
+            }
+        }
+        Ok(!changed.is_empty())
+    }
+
+    /// Undoes the latest of some moves, each of which has put its value into that of the next.
+    fn break_cycle(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        cycle: &[&Move<A>],
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        let open = cycle.iter().filter(|it| !it.stamp().is_way_back() && !self.pending(it, findings).is_empty());
+        let Some(latest) = open.max_by_key(|it| it.stamp().order()) else { return Ok(false) };
+        let Some(way) = self.way(latest, findings) else { return Ok(false) };
+        let cargo = self.state.place_at(&way.now).map(Json::cargo).unwrap_or_default();
+        let mut back = self.way_back(latest, way.now);
+        back.note.takes_all = true;
+        self.send_back(root, latest, &back, &cargo, findings)?;
+        Ok(true)
+    }
+
+    /// Returns the dots at a source that must follow its move.
+    fn pending(&self, it: &Move<A>, findings: &Findings<A>) -> Dots<A> {
+        let Some(source) = self.state.place_at(&it.source) else { return Dots::new() };
+        if it.has_vacated {
+            return source.cargo();
+        }
+        // Of several moves from one element, all replicas follow the same.
+        if self.at(&it.source).iter().any(|other| other.has_vacated) {
+            return Dots::new();
+        }
+        // A member may have got another value since, so only what is known to belong to this one follows.
+        let mut own = self.in_taken_elements(it, source);
+        for (id, dots) in &findings.unseen {
+            if id == it.id() {
+                own.union(dots);
+            }
+        }
+        // A value that has made way for another takes along what was there before that one arrived.
+        for (id, dots) in &findings.displaced {
+            if it.note.displaced_by.contains(id) && overlaps(dots, &it.note.taken) {
+                own.union(dots);
+            }
+        }
+        if own.is_empty() { own } else { source.cargo().intersection(&own) }
+    }
+
+    /// Returns the dots at the source of a move that are in the elements which it has taken.
+    fn in_taken_elements(&self, it: &Move<A>, source: &Json<A>) -> Dots<A> {
+        let mut dots = Dots::new();
+        source.each_place(&mut |address, place, is_removed| {
+            if let Some(Link::Item(id)) = address.last()
+                && is_removed
+                && it.carried.contains(id)
+                && !self.has_come_back(it, id)
+            {
+                dots.union(&place.dots());
+            }
+        });
+        dots
+    }
+
+    /// Returns whether an undo of 0.4.0 has given an element that a move had taken its former id.
+    fn has_come_back(&self, it: &Move<A>, id: &Dot<A>) -> bool {
+        let mut undos = self.all.iter().map(|undo| &undo.note).filter(|undo| !undo.renamed_back.is_empty());
+        undos.any(|undo| {
+            let former_names = Renaming::new(&undo.names, None).dots(&undo.renamed_back);
+            former_names.contains(id) || undo.renamed_back.contains(&self.renaming(it).dot(id))
+        })
+    }
+
+    /// The way ends with the first move that repeats.
+    pub(super) fn way(&self, first: &Move<A>, findings: &Findings<A>) -> Option<Way<'_, A>> {
+        let mut address = self.destination(first.id())?.clone();
+        let mut dots = self.trace(first, &first.note.taken);
+        let mut moves = Vec::<&Move<A>>::new();
+        let mut waits_at = None;
+        loop {
+            let around = self.around(&address);
+            let has_taken = around.iter().find(|it| overlaps(&it.carried, &dots));
+            let will_take = || around.iter().find(|it| it.has_vacated || overlaps(&self.pending(it, findings), &dots));
+            let Some(next) = has_taken.or_else(will_take) else { break };
+            if has_taken.is_none() && waits_at.is_none() {
+                waits_at = Some(address.clone());
+            }
+            let Some(image) = self.image(&address, next) else { break };
+            address = image;
+            dots = self.trace(next, &dots);
+            let repeats = moves.iter().any(|earlier| earlier.id() == next.id());
+            moves.push(next);
+            if repeats {
+                break;
+            }
+        }
+        Some(Way { moves, now: waits_at.unwrap_or(address) })
+    }
+
+    /// Returns whether edits can follow a move. If not, they stay at its source and are a conflict.
+    pub(super) fn has_room(&self, it: &Move<A>, way: &Way<'_, A>) -> bool {
+        let (Some(target), Some(source)) = (self.destination(it.id()), self.state.place_at(&it.source)) else {
+            return false;
+        };
+        // Another value may have replaced the one that has moved to a member.
+        if way.moves.is_empty()
+            && is_member(target)
+            && let Some(place) = self.state.place_at(target)
+            && place.has_atoms()
+            && !overlaps(&place.dots(), &self.trace(it, &it.note.taken))
+        {
+            return false;
+        }
+        target.len() + Layout::of(source).depth <= crate::MAX_DEPTH.into()
+    }
+
+    /// Takes dots from the source of a move to its destination, from where they may have to follow another.
+    pub(super) fn carry(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        it: &Move<A>,
+        load: Load<'_, A>,
+        findings: &mut Findings<A>,
+    ) -> Result<(), Error<A>> {
+        let Some(target) = self.destination(it.id()) else { return Ok(()) };
+        let copies = self.carry_to(root, it, load, target, findings)?;
+        // A member that was removed stays so wherever it goes.
+        if let Some(source) = self.state.place_at(&it.source) {
+            findings.removed.union(&self.renaming(it).dots(&source.spared_dots().intersection(&it.carried)));
+        }
+        let value = self.trace(it, &it.note.taken);
+        for len in 0..=target.len() {
+            // The earlier moves from that place have lost, or were undone.
+            let takers = self.at(&target[..len]).iter().filter(|next| overlaps(&next.carried, &value));
+            if let Some(next) = takers.max_by_key(|next| next.stamp().order()) {
+                findings.unseen.push((next.id().clone(), copies.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes dots from the source of a move, notes that there, and adds those that a target lacks. Returns their names.
+    pub(super) fn carry_to(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        it: &Move<A>,
+        mut load: Load<'_, A>,
+        target: &[Link<A>],
+        findings: &mut Findings<A>,
+    ) -> Result<Dots<A>, Error<A>> {
+        let nothing = Json::default();
+        let source = load.from.unwrap_or(&nothing);
+        let renaming = self.renaming(it);
+        let layout = Layout::of(source);
+        let mut needed = layout.with_anchors(load.dots.clone(), |anchor| self.seen.contains(&renaming.dot(anchor)));
+        let staying = source.dots().minus(load.dots);
+        // A removal leaves the contents alone, so its resets of counters stay behind.
+        if source.has_atoms() || !self.is_emptied(it, findings) {
+            needed = needed.minus(&source.resets_in_elements());
+            // The id of an element that stays is the dot of its presence.
+            needed.union(&layout.ids.minus(&staying));
+        } else {
+            needed = needed.minus(&source.resets());
+        }
+        load.note.taken.union(&source.hidden_ids());
+        let news = from_counter(&renaming.dots(&needed), FIRST_DERIVED).minus(self.seen);
+        // An anchor that belongs to another value is a tombstone in the copy.
+        findings.removed.union(&renaming.dots(&needed.intersection(&staying)).intersection(&news));
+        let copy = Copy::of(source, &layout, renaming, &news);
+        load.note.taken.union(load.dots);
+        root.at_address(&it.source, &mut |place| {
+            place.erase(&place.base.unwrap_or(&nothing).part(load.dots))?;
+            place.put_note(&load.note.to_note())
+        })?;
+        if copy.is_sound() {
+            root.at_address(target, &mut |place| place.put_copy(&copy))?;
+        }
+        Ok(copy.dots)
+    }
+}
+
+/// Returns whether an address is one of some, or lies inside or around one.
+fn is_nested<A: Actor>(others: &BTreeSet<&[Link<A>]>, address: &[Link<A>]) -> bool {
+    let is_around = others.range::<&[Link<A>], _>(address..).next().is_some_and(|other| other.starts_with(address));
+    is_around || (0..address.len()).any(|len| others.contains(&address[..len]))
+}

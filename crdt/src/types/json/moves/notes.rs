@@ -1,0 +1,233 @@
+//! The notes that moves leave, and how each is stored as a [`Note`].
+
+use causal::{Actor, CausalContext, Dot, Hlc};
+
+use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming};
+use crate::types::json::Json;
+use crate::types::json::notes::{Kind, Note};
+use crate::{Edit, Error};
+
+/// The key of a note that only gives the rank of an element which has followed its container.
+const INHERITED: u64 = 0;
+
+/// Orders the moves of one value: by the number of times that it had come back from a removal, and then by time.
+///
+/// That number is in the top bits of a timestamp, which no clock reaches. So 0.4.0, which compares times, picks the same winner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank(pub(crate) u64);
+
+impl Rank {
+    const TIME_BITS: u32 = 58;
+    const MAX_REVIVALS: u64 = u64::MAX >> Self::TIME_BITS;
+
+    pub(crate) fn revivals(self) -> u64 {
+        self.0 >> Self::TIME_BITS
+    }
+
+    /// Returns the least rank above this one.
+    pub(crate) fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    /// Returns the rank of a move that follows this one. It is higher, whatever the clocks say.
+    pub(crate) fn of_later_move(self, now: Hlc) -> Self {
+        self.with(self.revivals(), now)
+    }
+
+    pub(crate) fn of_revival(self, now: Hlc) -> Self {
+        self.with(Self::MAX_REVIVALS.min(self.revivals() + 1), now)
+    }
+
+    fn with(self, revivals: u64, now: Hlc) -> Self {
+        Self(revivals << Self::TIME_BITS | (now.0 % (1 << Self::TIME_BITS))).max(self.next())
+    }
+}
+
+/// What all notes of a move have in common.
+#[derive(Clone, Debug)]
+pub(crate) struct Stamp<A> {
+    pub(crate) id: Dot<A>,
+    pub(crate) rank: Rank,
+    /// Derives the names of the edits that follow. A move that has won against another has a second key at that one's copy.
+    pub(crate) key: u64,
+}
+
+impl<A: Actor> Stamp<A> {
+    pub(crate) fn of(note: &Note<A>) -> Self {
+        Self { id: note.id.clone(), rank: Rank(note.at.0), key: note.key }
+    }
+
+    pub(crate) fn to_note(&self, kind: Kind) -> Note<A> {
+        Note::new(kind, self.id.clone(), Hlc(self.rank.0), self.key)
+    }
+
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.id == other.id && self.key == other.key
+    }
+
+    pub(crate) fn order(&self) -> (Rank, &Dot<A>) {
+        (self.rank, &self.id)
+    }
+
+    /// Returns whether a repair has made the move, to undo another. Its value has nowhere else to go.
+    pub(crate) fn is_way_back(&self) -> bool {
+        self.id.counter >= FIRST_DERIVED
+    }
+}
+
+/// At the source of a move: dots have gone to its destination.
+#[derive(Clone, Debug)]
+pub(crate) struct Departure<A> {
+    pub(crate) stamp: Stamp<A>,
+    /// Whether these are edits that have followed the move, and not what it took itself.
+    pub(crate) is_follower: bool,
+    pub(crate) taken: CausalContext<A>,
+    /// The names of the copies. Any other dot gets a derived name.
+    pub(crate) names: Pairs<A>,
+    /// Whether all concurrent edits at the source follow. They do not if a member holds another value too.
+    pub(crate) takes_all: bool,
+    /// Whether the source had been removed, so that the dots come from a [journal](crate::kernel::journal).
+    pub(crate) is_of_removed: bool,
+    /// The ids of the moves for which the value has made way at a member.
+    pub(crate) displaced_by: CausalContext<A>,
+    /// The dots to which an undo of 0.4.0 has given their former names.
+    pub(crate) renamed_back: CausalContext<A>,
+}
+
+impl<A: Actor> Departure<A> {
+    pub(crate) fn new(stamp: Stamp<A>) -> Self {
+        Self::of(stamp.to_note(Kind::Moved))
+    }
+
+    fn of(note: Note<A>) -> Self {
+        let is_of_removed = !note.hidden_dots.is_empty();
+        Self {
+            stamp: Stamp::of(&note),
+            is_follower: note.kind == Kind::Followed,
+            taken: if is_of_removed { note.hidden_dots } else { note.dots },
+            names: note.pairs,
+            takes_all: note.len > 0,
+            is_of_removed,
+            // One set holds both: the id of a move is no dot of a value.
+            displaced_by: note.other.clone(),
+            renamed_back: note.other,
+        }
+    }
+
+    pub(crate) fn to_note(&self) -> Note<A> {
+        let mut note = self.stamp.to_note(if self.is_follower { Kind::Followed } else { Kind::Moved });
+        // 0.4.0 would see that these dots were removed, and remove their copies too.
+        if self.is_of_removed {
+            note.hidden_dots = self.taken.clone();
+        } else {
+            note.dots = self.taken.clone();
+        }
+        note.pairs = self.names.clone();
+        note.len = self.takes_all.into();
+        note.other = self.displaced_by.clone();
+        note.other.union(&self.renamed_back);
+        note
+    }
+
+    pub(crate) fn renaming(&self, derivation: Derivation<A>) -> Renaming<A> {
+        Renaming::new(&self.names, Some((derivation, self.stamp.key)))
+    }
+}
+
+/// The reason for a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Motive {
+    Move,
+    /// A removed element is kept as a conflict. Nobody has chosen its destination, which does not show.
+    Rescue,
+    /// An undo or a restore has brought a removed element back.
+    Revival,
+}
+
+/// At the destination of a move.
+#[derive(Clone, Debug)]
+pub(crate) struct Arrival<A> {
+    pub(crate) stamp: Stamp<A>,
+    pub(crate) motive: Motive,
+    /// The ids of the lost moves that its author had seen.
+    pub(crate) settles: CausalContext<A>,
+}
+
+impl<A: Actor> Arrival<A> {
+    pub(crate) fn to_note(&self) -> Note<A> {
+        Note { len: self.motive as u64, other: self.settles.clone(), ..self.stamp.to_note(Kind::Arrived) }
+    }
+}
+
+/// With a value: a move of it has lost.
+#[derive(Clone, Debug)]
+pub(crate) struct LostMove<A> {
+    pub(crate) stamp: Stamp<A>,
+    /// Whether it is no conflict, because the value is where the move has put it. A concurrent move may still change that.
+    pub(crate) agrees: bool,
+}
+
+impl<A: Actor> LostMove<A> {
+    pub(crate) fn to_note(&self) -> Note<A> {
+        // A note that lists no value means nothing to 0.4.0.
+        let kind = if self.agrees { Kind::Listed } else { Kind::Overruled };
+        Note { len: self.agrees.into(), ..self.stamp.to_note(kind) }
+    }
+}
+
+/// Each function returns the notes at this place, with their own dots.
+impl<A: Actor> Json<A> {
+    pub(crate) fn departures(&self) -> Vec<(&Dot<A>, Departure<A>)> {
+        self.notes(&[Kind::Moved, Kind::Followed])
+            .into_iter()
+            .filter(|(_, note)| note.key != INHERITED)
+            .map(|(dot, note)| (dot, Departure::of(note)))
+            .collect()
+    }
+
+    pub(crate) fn arrivals(&self) -> Vec<(&Dot<A>, Arrival<A>)> {
+        let mut arrivals = Vec::new();
+        for (dot, note) in self.notes(&[Kind::Arrived]) {
+            let motive = [Motive::Rescue, Motive::Revival].into_iter().find(|motive| *motive as u64 == note.len);
+            let motive = motive.unwrap_or(Motive::Move);
+            arrivals.push((dot, Arrival { stamp: Stamp::of(&note), motive, settles: note.other }));
+        }
+        arrivals
+    }
+
+    pub(crate) fn lost_moves(&self) -> Vec<(&Dot<A>, LostMove<A>)> {
+        let mut lost = Vec::new();
+        for (dot, note) in self.notes(&[Kind::Overruled, Kind::Listed]) {
+            let agrees = note.kind == Kind::Listed && note.len > 0;
+            if agrees || note.kind == Kind::Overruled {
+                lost.push((dot, LostMove { stamp: Stamp::of(&note), agrees }));
+            }
+        }
+        lost
+    }
+
+    /// Returns whether somebody has dismissed a lost move of this value.
+    pub(crate) fn has_dismissed(&self, lost: &Stamp<A>) -> bool {
+        self.notes(&[Kind::Resolved]).iter().any(|(_, note)| note.key == lost.key && note.len == 0)
+    }
+
+    /// Returns the rank of the move that has brought the value here.
+    pub(crate) fn arrival_rank(&self) -> Rank {
+        let mut notes = self.notes(&[Kind::Arrived, Kind::Followed]);
+        notes.retain(|(_, note)| note.kind == Kind::Arrived || note.key == INHERITED);
+        notes.iter().map(|(_, note)| Rank(note.at.0)).max().unwrap_or_default()
+    }
+
+    /// Returns the rank that the next move from this place must exceed.
+    pub(crate) fn last_rank(&self) -> Rank {
+        self.notes(&[Kind::Moved]).iter().map(|(_, note)| Rank(note.at.0)).fold(self.arrival_rank(), Rank::max)
+    }
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Notes the rank that this element had before it came here with its container.
+    pub(crate) fn inherit_rank(&mut self, rank: Rank) -> Result<(), Error<A>> {
+        let Some(note) = self.new_note(Kind::Followed)? else { return Ok(()) };
+        self.put_note(&Note { at: Hlc(rank.0), key: INHERITED, ..note })
+    }
+}

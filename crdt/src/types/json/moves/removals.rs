@@ -1,0 +1,319 @@
+//! Elements that were removed while they moved or were edited.
+//!
+//! A removal changes only the place of an element, so the contents must outlive it. If the element has moved, its copy has
+//! them, and is hidden. Otherwise the [journal](crate::kernel::journal) has them, and a *rescue* moves them to a hidden element.
+//! Either is a conflict, and a restore is an ordinary move of it.
+
+use std::collections::BTreeSet;
+
+use causal::Actor;
+
+use crate::kernel::journal::{Journal, Removed};
+use crate::kernel::renaming::{FIRST_DEFAULT, Renaming};
+use crate::kernel::repair::{Address, Findings, Link};
+use crate::kernel::twins::held;
+use crate::types::json::copy::Layout;
+use crate::types::json::moves::erasures::Passage;
+use crate::types::json::moves::follow::Load;
+use crate::types::json::moves::graph::{Dots, Move, Moves};
+use crate::types::json::moves::notes::Motive;
+use crate::types::json::notes::Kind;
+use crate::types::json::places::{container_of, is_member};
+use crate::types::json::{Json, MIGRATED};
+use crate::{Counter, DotStore as _, Edit, Error, List};
+
+impl<A: Actor> Removed<A> {
+    pub(crate) fn of(element: Json<A>) -> Self {
+        // A number that was only added to has no atom.
+        let is_whole =
+            element.has_atoms() || (element.shows() && !element.is_remnant() && !element.has_note(Kind::Moved));
+        let (omitted, dropped, seen) = Default::default();
+        let rank = element.last_rank().0;
+        Self { number: 0, is_own: false, is_whole, rank, contents: Box::new(element), omitted, dropped, seen }
+    }
+
+    /// Adds the edits of another version, such as those that have come to its place since.
+    pub(crate) fn absorb(&mut self, place: &Json<A>) {
+        let known = held(&*self.contents);
+        // What it had seen and lacks was erased in it.
+        let live = place.dots().minus(&known).minus(&self.seen).minus(&place.resets());
+        // A tombstone there may be that of a character which has only moved, so it takes no more of them than it needs.
+        let news = Layout::of(place).with_anchors(live, |anchor| known.contains(anchor)).minus(&known);
+        self.contents.join(&known, &place.part(&news), &news);
+    }
+
+    /// Returns it as it would be at the destination of a move.
+    pub(crate) fn renamed(&self, renaming: &Renaming<A>) -> Self {
+        let contents = Box::new(self.contents.renamed_state(renaming));
+        let [omitted, dropped, seen] = [&self.omitted, &self.dropped, &self.seen].map(|dots| renaming.dots(dots));
+        Self { contents, omitted, dropped, seen, ..*self }
+    }
+
+    /// Returns those dots of another version of the element that were erased in this one.
+    pub(crate) fn erased_among(&self, dots: &Dots<A>) -> Dots<A> {
+        dots.intersection(&self.seen).minus(&self.contents.dots()).minus(&self.contents.hidden_ids())
+    }
+}
+
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Returns a removed element with all edits, also those that the removal had not seen.
+    pub(crate) fn contents_of(&mut self, removed: &Removed<A>, place: Option<&Json<A>>) -> Result<Json<A>, Error<A>> {
+        let mut whole = removed.clone();
+        if let Some(place) = place {
+            whole.absorb(place);
+        }
+        let erased = whole.contents.part(&whole.omitted);
+        let change = self.apart(&whole.contents, &mut |element| element.erase(&erased))?;
+        change.apply_to(&mut whole.contents);
+        Ok(*whole.contents)
+    }
+}
+
+impl<A: Actor> Moves<'_, A> {
+    /// Returns whether the source of a move was removed too, by itself or with a container.
+    pub(super) fn is_emptied(&self, it: &Move<A>, findings: &Findings<A>) -> bool {
+        let [source, target] = [Some(&it.source), self.destination(it.id())].map(|at| self.state.place_at(at?));
+        let erased = self.renaming(it).dots(&findings.removed.intersection(&it.carried));
+        source.is_some_and(Json::has_note_of_removal)
+            || target.is_some_and(|target| target.has_atoms() && erased.covers(&target.atom_dots()))
+            || findings.emptied.iter().chain(&findings.removed_elements).any(|address| *address == it.source)
+            || (self.at(&it.source).is_empty() && self.state.is_discarded(&it.source))
+    }
+
+    /// Hides the copies of removed elements.
+    pub(super) fn take_removals_along(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        let mut is_changed = false;
+        let mut members = Dots::new();
+        let mut visited = BTreeSet::new();
+        for removed in &findings.removed_elements {
+            if let Some(first) = self.at(removed).first()
+                && self.state.place_at(removed).is_some_and(|source| !source.has_note_of_removal())
+                && !visited.contains(removed)
+            {
+                // A later move from there must not take what the removal has dropped for erased.
+                root.put_note_at(removed, &first.stamp().to_note(Kind::Spared))?;
+                is_changed = true;
+            }
+            for address in self.trail(removed) {
+                if !visited.insert(address.clone()) {
+                    break;
+                }
+                match self.at(&address).iter().find(|it| it.has_vacated) {
+                    Some(next) if self.outlives_removal(next) => break,
+                    Some(next) if self.destination(next.id()).is_some_and(|target| is_member(target)) => {
+                        members.union(&self.renaming(next).dots(&next.note.taken));
+                        break;
+                    }
+                    None if address != *removed && self.state.is_present(&address) => {
+                        root.hide(&address)?;
+                        is_changed = true;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        // A member has no presence that could end.
+        Ok(is_changed || self.remove_members(root, members)?)
+    }
+
+    /// Returns whether a move is a revival, or comes after one that a removal of its source has not seen.
+    pub(super) fn outlives_removal(&self, it: &Move<A>) -> bool {
+        let before = self.state.place_at(&it.source).map(Json::arrival_rank).unwrap_or_default();
+        let is_revival = self.arrival_if_original(it).is_some_and(|arrival| arrival.motive == Motive::Revival);
+        is_revival || it.stamp().rank.revivals() > before.revivals()
+    }
+
+    /// Returns whether an element was removed with its contents, and is not just in a container that has moved.
+    pub(super) fn is_discarded(&self, address: &Address<A>) -> bool {
+        self.trail(address).iter().all(|place| self.state.is_discarded(place))
+    }
+
+    /// Keeps a losing copy in the journal if the winning one is gone. This replica may never have had that one.
+    pub(super) fn remember_if_target_is_removed(&self, redirected: &Move<A>, findings: &mut Findings<A>) {
+        if let Some(copy) = self.state.place_at(&redirected.source).filter(|copy| copy.has_atoms())
+            && self.destination(redirected.id()).is_some_and(|target| self.is_discarded(target))
+        {
+            findings.journal.remember(&redirected.source, copy, &Dots::new());
+        }
+    }
+
+    /// Takes the removed elements in the journal along their moves, as far as the state has no copies of them.
+    /// Returns the dots that have gone through each move in this way.
+    pub(super) fn update_journal(&self, journal: &mut Journal<A>) -> Vec<Passage<'_, A>> {
+        let mut passages = Vec::new();
+        let starts: Vec<Address<A>> = journal.removed.keys().cloned().collect();
+        for start in starts {
+            for hop in self.trail(&start).windows(2) {
+                let [address, image] = [&hop[0], &hop[1]];
+                let Some(next) = self.around(address).into_iter().find(|it| it.has_vacated) else { break };
+                let is_own_move = next.source == *address;
+                if is_own_move {
+                    for rival in self.at(address) {
+                        journal.note_erased(address, &journal.removed[address].erased_among(&rival.carried));
+                    }
+                    if !self.is_removed_by_itself(image, journal) {
+                        break;
+                    }
+                }
+                let removed = &journal.removed[address];
+                let mut moved = removed.renamed(&self.renaming(next));
+                let mut dots = removed.contents.dots();
+                if let (Some(Link::Item(id)), false) = (address.last(), is_own_move) {
+                    dots.insert(id.clone());
+                }
+                passages.push(Passage { through: next, dots });
+                if is_own_move {
+                    moved.dropped = Dots::new();
+                } else {
+                    // Another copy of the container may still have them.
+                    journal.dropped.union(&moved.dropped);
+                }
+                // A copy that has moved on has left behind what was erased in it.
+                if let Some(onward) = self.at(image).iter().find(|it| it.has_vacated)
+                    && !journal.removed.contains_key(image)
+                {
+                    let waiting = self.state.place_at(image).map(Json::dots).unwrap_or_default();
+                    let mut erased =
+                        moved.contents.dots().intersection(self.seen).minus(&waiting).minus(&onward.carried);
+                    for other in self.around(image) {
+                        erased = erased.minus(&other.carried);
+                    }
+                    moved.omitted.union(&erased);
+                }
+                journal.merge(image, moved);
+            }
+        }
+        passages
+    }
+
+    /// Takes along the edits that were removed with an element before they could follow its move.
+    pub(super) fn take_removed_edits_along(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        for it in self.all.iter().filter(|it| it.has_vacated) {
+            let Some(removed) = findings.journal.removed.get(&it.source) else { continue };
+            let mut edits = removed.contents.cargo().minus(&removed.omitted);
+            for rival in self.at(&it.source) {
+                edits = edits.minus(&rival.carried);
+            }
+            // What has moved out of the element follows its own move.
+            for inner in self.inside(&it.source) {
+                let address = &inner.source[it.source.len()..];
+                edits = edits.minus(&removed.contents.element_dots(address));
+                edits = edits.minus(&removed.contents.place_at(address).map(Json::dots).unwrap_or_default());
+            }
+            if !edits.is_empty() && self.destination(it.id()).is_some_and(|target| self.has_value(it, target, findings))
+            {
+                let contents = root.contents_of(removed, self.state.place_at(&it.source))?;
+                let mut load = Load::following(it, Some(&contents), &edits);
+                load.note.is_of_removed = true;
+                self.carry(root, it, load, findings)?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the value of a move still exists.
+    fn has_value(&self, it: &Move<A>, target: &Address<A>, findings: &Findings<A>) -> bool {
+        let Some(way) = self.way(it, findings) else { return false };
+        let exists = if is_member(&way.now) { self.state.is_present(&way.now) } else { !self.is_discarded(target) };
+        exists && self.has_room(it, &way)
+    }
+
+    /// Returns whether an element is discarded, and would not come back with its container.
+    pub(super) fn is_removed_by_itself(&self, address: &Address<A>, journal: &Journal<A>) -> bool {
+        let is_in_container = |address: &Address<A>| {
+            let has_it =
+                |len| journal.removed.get(&address[..len]).is_some_and(|it| it.contents.is_present(&address[len..]));
+            (1..address.len()).any(has_it)
+        };
+        self.is_discarded(address) && !self.trail(address).last().is_some_and(is_in_container)
+    }
+
+    /// Moves each removed element to a hidden one, if an edit or a move has come to its place.
+    pub(super) fn rescue(&self, root: &mut Edit<'_, Json<A>>, journal: &Journal<A>) -> Result<bool, Error<A>> {
+        let mut is_changed = false;
+        for (address, removed) in journal.removed.iter().filter(|(_, removed)| removed.is_whole) {
+            if !self.state.place_at(address).is_some_and(Json::has_edits) {
+                continue;
+            }
+            // A removed container goes first, and takes the edits along.
+            if self.state.is_discarded(address)
+                && !self.state.is_discarded_within(container_of(address))
+                && self.trail(address).len() == 1
+            {
+                let parcel = root.take_dropped(address, removed, Motive::Rescue)?;
+                root.arrive_hidden(address, &parcel)?;
+                is_changed = true;
+            }
+        }
+        Ok(is_changed)
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns whether a note says that this element was removed, and not only moved away.
+    pub(crate) fn has_note_of_removal(&self) -> bool {
+        self.has_note(Kind::Spared) || self.departures().iter().any(|(_, note)| note.is_of_removed)
+    }
+
+    /// Returns whether anybody has written or moved anything inside. Defaults and migrations do not count.
+    pub(crate) fn has_edits(&self) -> bool {
+        let mut increments = self.increments().into_iter().flat_map(Counter::increments);
+        self.fields.atoms.iter().any(|(_, atom)| atom.at > MIGRATED)
+            || increments.any(|dot| dot.counter < FIRST_DEFAULT)
+            || self.fields.text.dots().runs().any(|(_, run)| run.first < FIRST_DEFAULT)
+            || !self.lost_moves().is_empty()
+            || self.places().any(|(_, inner, _)| inner.has_edits())
+    }
+
+    /// Returns the ids of the elements inside that are kept as conflicts. A move lists them, so that a dismissal can follow.
+    pub(crate) fn hidden_ids(&self) -> Dots<A> {
+        let mut ids = Dots::new();
+        self.each_open_place(&mut |_, place, _| {
+            let items = place.fields.array.store().into_iter().flat_map(List::stored_items);
+            ids.extend(
+                items.filter(|(_, value, is_present)| !is_present && value.has_atoms()).map(|(id, ..)| id.clone()),
+            );
+        });
+        ids
+    }
+
+    /// Returns the dots of the resets in the discarded elements inside.
+    pub(crate) fn resets_in_elements(&self) -> Dots<A> {
+        let mut dots = Dots::new();
+        self.each_open_place(&mut |_, place, _| {
+            if let Some(list) = place.fields.array.store() {
+                list.each_value(|element| {
+                    if !element.has_atoms() {
+                        dots.union(&element.resets())
+                    }
+                });
+            }
+        });
+        dots
+    }
+
+    /// Returns the dots of the resets that removals have left inside. That of a set has its number beside it.
+    pub(crate) fn resets(&self) -> Dots<A> {
+        let mut dots = Dots::new();
+        let Some(fields) = self.fields.open() else { return dots };
+        if let Some(counter) = fields.increments.store().filter(|_| fields.atoms.is_empty()) {
+            dots.extend(counter.resets_of_totals().cloned());
+        }
+        if let Some(list) = fields.array.store() {
+            list.each_value(|element| dots.union(&element.resets()));
+        }
+        if let Some(map) = fields.object.store() {
+            map.each_value(|member| dots.union(&member.resets()));
+        }
+        dots
+    }
+}

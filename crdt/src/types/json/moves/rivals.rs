@@ -1,0 +1,211 @@
+//! Concurrent moves of one value, and moves of two values to one member.
+//!
+//! Two moves of one value make two copies. The loser's copy then follows the winner as any concurrent edit does. What both
+//! have copied gets the name that the winner gave it, so it counts once. If the loser's copy has moved on, the winner is a
+//! rival of that move in turn. So the value ends where the move with the highest rank has put it.
+
+use std::collections::BTreeMap;
+
+use causal::Actor;
+
+use crate::kernel::renaming::{Pairs, Renaming, after, old_side, push_pair};
+use crate::kernel::repair::{Address, Findings, Link};
+use crate::types::json::Json;
+use crate::types::json::moves::follow::Load;
+use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
+use crate::types::json::moves::notes::{Arrival, Departure, LostMove, Motive, Stamp};
+use crate::types::json::places::{container_of, is_member};
+use crate::{Edit, Error};
+
+pub(super) fn beats<A: Actor>(winner: &Move<A>, loser: &Move<A>) -> bool {
+    // Two versions of a removed element may have no dot in common.
+    let is_same_element =
+        !is_member(&winner.source) && (winner.note.is_of_removed || loser.note.is_of_removed) && !loser.has_come_back;
+    winner.stamp().order() > loser.stamp().order()
+        && (is_same_element || overlaps(&loser.note.taken, &winner.note.taken))
+}
+
+impl<A: Actor> Moves<'_, A> {
+    /// If two moves have copied one value, moves the loser's copy onto the winner's. A move out of a value wins against the
+    /// move of that value.
+    pub(super) fn merge_copies(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        findings: &mut Findings<A>,
+    ) -> Result<bool, Error<A>> {
+        // A move out of a value comes after that of the value, and must meet each copy as its author left it.
+        for winner in self.all.iter().rev() {
+            let Some(target) = self.destination(winner.id()) else { continue };
+            if self.at(&winner.source).iter().any(|rival| beats(rival, winner)) {
+                continue;
+            }
+            for loser in self.around(&winner.source) {
+                let Some(copy) = self.unmerged_copy(winner, loser, findings) else { continue };
+                let mut redirected = self.redirect(winner, loser, copy.clone());
+                let cargo = self.losing_cargo(&mut redirected, loser, target);
+                // A container that has moved without an element has an empty place for it, which nobody has removed.
+                if let (Some(Link::Item(id)), false) = (winner.source.last(), loser.source == winner.source) {
+                    redirected.note.takes_all &= loser.carried.contains(id);
+                }
+                self.remember_if_target_is_removed(&redirected, findings);
+                let load = Load { from: self.state.place_at(&copy), dots: &cargo, note: redirected.note.clone() };
+                self.carry(root, &redirected, load, findings)?;
+                if copy != *target {
+                    root.hide(&copy)?;
+                }
+                // The author of a move whose copy is gone has moved the value on, or has removed it.
+                if loser.source == winner.source && !self.is_removed_by_itself(&copy, &findings.journal) {
+                    self.note_loss(root, loser, target)?;
+                }
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the place of the copy that a move has made of the winner's value, unless that has been merged.
+    fn unmerged_copy(&self, winner: &Move<A>, loser: &Move<A>, findings: &Findings<A>) -> Option<Address<A>> {
+        let is_rival = loser.source == winner.source;
+        if winner.stamp().key == loser.stamp().key || (is_rival && !beats(winner, loser)) {
+            return None;
+        }
+        let copy = self.image(&winner.source, loser)?;
+        let merged = Stamp { key: winner.stamp().key ^ loser.stamp().key, ..winner.stamp().clone() };
+        if self.at(&copy).iter().any(|it| it.stamp().is(&merged)) {
+            return None;
+        }
+        if is_rival || overlaps(&loser.carried, &winner.carried) {
+            return Some(copy);
+        }
+        // An element that was removed before its container moved has no copy, but edits and undos may have come to its place.
+        let is_used = |address: &Address<A>| {
+            let has_cargo = self.state.place_at(address).is_some_and(|place| !place.cargo().is_empty());
+            has_cargo || !self.at(address).is_empty() || findings.journal.removed.contains_key(address)
+        };
+        (winner.has_vacated && !is_member(&loser.source) && self.trail(&copy).iter().any(is_used)).then_some(copy)
+    }
+
+    /// Returns the winner's move as one from the loser's copy.
+    fn redirect(&self, winner: &Move<A>, loser: &Move<A>, copy: Address<A>) -> Move<A> {
+        let to_copy = self.renaming(loser);
+        let to_target = self.renaming(winner);
+        let mut listed = old_side(&winner.note.names);
+        listed.union(&old_side(&loser.note.names));
+        let mut names = Pairs::new();
+        for (old, len, copied) in to_copy.pairs(&listed) {
+            for (piece, len, new) in to_target.pieces(&old, len) {
+                push_pair(&mut names, after(&copied, piece.counter - old.counter), len, new);
+            }
+        }
+        let common = winner.carried.intersection(&loser.carried);
+        // Derived names combine their keys by XOR. So this key undoes the loser's, and applies the winner's.
+        let mut note = Departure::new(Stamp { key: winner.stamp().key ^ loser.stamp().key, ..winner.stamp().clone() });
+        note.names = names;
+        note.taken = to_copy.dots(if common.is_empty() { &winner.carried } else { &common });
+        note.is_of_removed = common.is_empty() || (self.at(&copy).is_empty() && self.is_discarded(&copy));
+        // The journal may have an element that the winner has moved without, and must learn what was erased in it.
+        if loser.source == winner.source
+            && winner.has_vacated
+            && self.state.place_at(&copy).is_some_and(Json::has_atoms)
+        {
+            note.taken = to_copy.dots(&loser.carried);
+        }
+        note.renamed_back = to_copy.dots(&winner.note.renamed_back);
+        Move::new(copy, note)
+    }
+
+    /// Returns the dots that a redirected move takes from the loser's copy, and completes its note.
+    fn losing_cargo(&self, redirected: &mut Move<A>, loser: &Move<A>, target: &Address<A>) -> Dots<A> {
+        let nothing = Json::default();
+        let place = self.state.place_at(&redirected.source).unwrap_or(&nothing);
+        let cargo = place.cargo();
+        let copied = cargo.intersection(&self.renaming(loser).dots(&loser.carried));
+        if target.starts_with(&redirected.source) {
+            return copied;
+        }
+        if is_member(&redirected.source) {
+            // The member may hold another value too, which stays.
+            let atoms = place.atom_dots();
+            if overlaps(&atoms, &copied) && !copied.covers(&atoms) {
+                let arrivals = place.arrivals().into_iter().map(|(_, arrival)| arrival.stamp.id);
+                redirected.note.displaced_by.extend(arrivals.filter(|id| id != loser.id()));
+                return copied;
+            }
+            // It may also hold another value instead.
+            if !overlaps(&cargo, &redirected.carried) {
+                return Dots::new();
+            }
+        }
+        redirected.note.takes_all = true;
+        cargo
+    }
+
+    /// Notes with the value at an address that a move of it has lost.
+    fn note_loss(&self, root: &mut Edit<'_, Json<A>>, lost: &Move<A>, value: &[Link<A>]) -> Result<(), Error<A>> {
+        let Some((wanted, arrival)) = self.arrivals.get(lost.id()) else { return Ok(()) };
+        if arrival.motive == Motive::Rescue {
+            return Ok(());
+        }
+        let note = LostMove { stamp: arrival.stamp.clone(), agrees: container_of(wanted) == container_of(value) };
+        root.put_note_at(value, &note.to_note())
+    }
+
+    /// If two values have moved to one member, sends the earlier one back.
+    pub(super) fn separate(&self, root: &mut Edit<'_, Json<A>>, findings: &mut Findings<A>) -> Result<bool, Error<A>> {
+        let mut holders = BTreeMap::<&Address<A>, &Move<A>>::new();
+        for it in self.all.iter().filter(|it| self.arrival_if_original(it).is_some()) {
+            let Some(member) = self.destination(it.id()).filter(|address| is_member(address)) else { continue };
+            let Some(place) = self.state.place_at(member).filter(|place| place.arrivals().len() > 1) else { continue };
+            if !overlaps(&self.brought_by(it), &place.atom_dots()) {
+                continue;
+            }
+            let Some(rival) = holders.insert(member, it) else { continue };
+            let [own, other] = [it, rival].map(|it| (it.stamp().is_way_back(), it.stamp().order()));
+            let (winner, loser) = if own > other { (it, rival) } else { (rival, it) };
+            if !loser.stamp().is_way_back() {
+                let mut back = self.way_back(loser, member.clone());
+                back.note.displaced_by.insert(winner.id().clone());
+                self.send_back(root, loser, &back, &self.brought_by(loser).intersection(&place.cargo()), findings)?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the dots that a move has brought to its destination, from all its sources.
+    fn brought_by(&self, it: &Move<A>) -> Dots<A> {
+        let mut dots = Dots::new();
+        for part in self.all.iter().filter(|part| part.id() == it.id()) {
+            dots.union(&self.trace(part, &part.carried));
+        }
+        dots
+    }
+
+    /// Returns the move that undoes another, whose value is at this place now. All replicas derive the same one.
+    pub(super) fn way_back(&self, lost: &Move<A>, now: Address<A>) -> Move<A> {
+        let key = lost.stamp().key.rotate_left(32);
+        let id = Renaming::new(&[], Some((self.derivation, key))).dot(lost.id());
+        Move::new(now, Departure::new(Stamp { id, rank: lost.stamp().rank.next(), key }))
+    }
+
+    /// Takes the value of a move, which is these dots, back to its source.
+    pub(super) fn send_back(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        lost: &Move<A>,
+        back: &Move<A>,
+        dots: &Dots<A>,
+        findings: &mut Findings<A>,
+    ) -> Result<(), Error<A>> {
+        findings.unseen.retain(|(id, _)| id != lost.id());
+        let load = Load { from: self.state.place_at(&back.source), dots, note: back.note.clone() };
+        self.carry_to(root, back, load, &lost.source, findings)?;
+        root.hide(&back.source)?;
+        if let [array @ .., Link::Item(id)] = &lost.source[..] {
+            root.at_address(array, &mut |array| array.list().restore_item(id))?;
+        }
+        let arrival = Arrival { stamp: back.stamp().clone(), motive: Motive::Move, settles: Dots::new() };
+        root.put_note_at(&lost.source, &arrival.to_note())?;
+        self.note_loss(root, lost, &lost.source)
+    }
+}

@@ -1,0 +1,46 @@
+//! [`Rewrite`], the note that elements or characters were written again under other dots.
+
+use causal::{Actor, CausalContext};
+
+use crate::kernel::renaming::{Pairs, Renaming};
+use crate::kernel::runs::{collect, run_of};
+use crate::types::json::Json;
+use crate::types::json::notes::{Kind, Note};
+
+/// The dots of a new element that is a scalar: its id, its slot and its atom.
+pub(super) const SCALAR_DOTS: u64 = 3;
+
+pub(super) struct Rewrite<A> {
+    /// The old dots whose concurrent removal removes the new ones too.
+    pub(super) replaced: CausalContext<A>,
+    pub(super) names: Pairs<A>,
+    /// The number of new dots for each old one.
+    pub(super) width: u64,
+    /// If one of these dots was removed too, the removal was that of a rival rewrite, and does not count.
+    pub(super) void_without: CausalContext<A>,
+}
+
+impl<A: Actor> Rewrite<A> {
+    pub(super) fn of(note: Note<A>) -> Self {
+        let replaced = if note.is_reinsertion() { note.hidden_dots } else { note.dots };
+        Self { replaced, names: note.pairs, width: note.len.clamp(1, SCALAR_DOTS), void_without: note.other }
+    }
+
+    pub(super) fn copies_of(&self, dots: &CausalContext<A>) -> CausalContext<A> {
+        let replaced = self.replaced.intersection(dots);
+        if replaced.is_empty() {
+            return replaced;
+        }
+        collect(|visit| {
+            for (_, len, new) in Renaming::new(&self.names, None).pairs(&replaced) {
+                visit(&new.actor, run_of(&new, len + self.width - 1));
+            }
+        })
+    }
+}
+
+impl<A: Actor> Json<A> {
+    pub(super) fn rewrites(&self) -> Vec<Rewrite<A>> {
+        self.notes(&[Kind::Kept]).into_iter().map(|(_, note)| Rewrite::of(note)).collect()
+    }
+}

@@ -1,0 +1,109 @@
+//! Two real replicas of a board, as peers or as the devices of a hub.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crdt::hub::{Author, Device, DeviceError, Status};
+use crdt::prelude::*;
+use crdt::{Memory, Options};
+
+use crate::hub::Node;
+
+pub(super) type Change<'c> = &'c dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
+
+enum Replica {
+    Peer(Box<Durable<Json, Memory>>),
+    Device(Box<Device<Memory>>),
+}
+
+/// Evaluates an expression for either kind of replica.
+macro_rules! either {
+    ($replica:expr, $name:ident => $body:expr) => {
+        match $replica {
+            Replica::Peer($name) => $body,
+            Replica::Device($name) => $body,
+        }
+    };
+}
+
+pub(super) struct Devices {
+    replicas: Vec<Replica>,
+    storages: [Memory; 2],
+    node: Option<Node>,
+    time_ms: Arc<AtomicU64>,
+    random: fastrand::Rng,
+}
+
+impl Devices {
+    /// The seed chooses the actors, and whether there is a hub.
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut node = Node::default();
+        node.author = Author::resume(ActorId(random.u64(..)), &node.hub);
+        let mut devices = Self {
+            replicas: Vec::new(),
+            storages: Default::default(),
+            node: Some(node).filter(|_| seed % 2 == 1),
+            time_ms: Arc::new(1_800_000_000_000.into()),
+            random,
+        };
+        devices.replicas = vec![devices.open(0), devices.open(1)];
+        devices
+    }
+
+    fn open(&mut self, who: usize) -> Replica {
+        let time_ms = Arc::clone(&self.time_ms);
+        let clock = move || time_ms.fetch_add(1, Ordering::Relaxed);
+        let mut random = self.random.fork();
+        let storage = self.storages[who].clone();
+        if self.node.is_some() {
+            return Replica::Device(
+                Device::open(storage, clock, move || Ok(random.u128(..).to_le_bytes())).unwrap().into(),
+            );
+        }
+        Replica::Peer(
+            Durable::<Json, _>::open_with(storage, Options::new(clock, move || Ok(ActorId(random.u64(..)))))
+                .unwrap()
+                .into(),
+        )
+    }
+
+    pub(super) fn restart(&mut self, who: usize) {
+        self.replicas[who] = self.open(who);
+    }
+
+    pub(super) fn json(&self, who: usize) -> &Json {
+        either!(&self.replicas[who], it => it)
+    }
+
+    pub(super) fn edit(&mut self, who: usize, change: Change<'_>) {
+        either!(&mut self.replicas[who], it => it.edit(change).unwrap());
+    }
+
+    pub(super) fn migrate(&mut self, who: usize, change: Change<'_>) -> bool {
+        either!(&mut self.replicas[who], it => it.migrate("priority", |_, root| change(root).map_err(DeviceError::from)).unwrap())
+    }
+
+    pub(super) fn undo(&mut self, who: usize) -> bool {
+        either!(&mut self.replicas[who], it => it.undo().unwrap())
+    }
+
+    pub(super) fn redo(&mut self, who: usize) -> bool {
+        either!(&mut self.replicas[who], it => it.redo().unwrap())
+    }
+
+    pub(super) fn sync(&mut self) {
+        let first = self.random.usize(..2);
+        match (self.replicas.get_disjoint_mut([first, 1 - first]).unwrap(), &mut self.node) {
+            ([Replica::Peer(one), Replica::Peer(other)], _) => sync(&mut **one, &mut **other).unwrap(),
+            ([Replica::Device(one), Replica::Device(other)], Some(node)) => {
+                node.sync(one);
+                node.sync(other);
+                node.sync(one);
+                node.sync(other);
+                assert_eq!([one.status(), other.status()], [Status::Synced, Status::Synced]);
+            }
+            _ => unreachable!("both are of one kind"),
+        }
+    }
+}
