@@ -97,7 +97,7 @@ mod token;
 mod types;
 
 #[doc(hidden)]
-pub use bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset};
+pub use bytes::change::{ChangeEvent, ChangeKind, NodeChange, PathSegment, TextOffset};
 #[doc(hidden)]
 pub use bytes::patch::Patch;
 #[doc(hidden)]
@@ -249,7 +249,7 @@ pub mod app {
 pub mod events {
     #[doc(inline)]
     pub use crate::{
-        bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset},
+        bytes::change::{ChangeEvent, ChangeKind, NodeChange, PathSegment, TextOffset},
         sequence::seq::cursor::{Bias, TextCursor},
         sequence::text::Unit,
     };

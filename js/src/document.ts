@@ -1,4 +1,4 @@
-import { type Change, applyChanges } from "./changes.js";
+import { type Change, applyChanges, valueAt } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
@@ -61,6 +61,11 @@ export interface EditOptions {
   scope?: string;
   /** Any value. The edit's changes carry it, so that a view can skip its own. */
   origin?: unknown;
+}
+
+export interface ConflictOptions {
+  /** The names of members whose siblings are no question for a user, such as `updatedAt`. The latest write shows. */
+  ignore?: readonly string[];
 }
 
 /** A typed document of a Rust app, as JSON. Get one from `Client.view`. Each change has the whole value. */
@@ -130,6 +135,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #presence = "null";
   /** The steps that write the defaults. They are not stored, so each load supplies them again. */
   #defaults?: string;
+  /** The migrations that the app has called, in their order. */
+  readonly #migrations = new Map<string, () => boolean>();
+  #beforeMigration?: { value: T | null };
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
@@ -175,6 +183,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** The whole value, not to be modified. It costs nothing to read again, and a change replaces only the objects on its path. */
   get snapshot(): T | null {
+    if (this.#beforeMigration) return this.#beforeMigration.value;
     this.#listen();
     return (this.#snapshot ??= { value: this.value }).value;
   }
@@ -237,8 +246,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   /** Returns every conflict, with its kind, its place and its values. */
-  allConflicts(): Conflict[] {
-    return this.#call<Conflict[]>("allConflicts").result;
+  allConflicts(options?: ConflictOptions): Conflict[] {
+    return this.#call<Conflict[]>("allConflicts", stringify(options?.ignore ?? [])).result;
   }
 
   /** Resolves a conflict by choosing one of its `values`. That is an edit. Resolves to `false` if the conflict is gone or has changed. */
@@ -325,15 +334,49 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /**
    * Runs a migration, unless one with this name has changed the document, here or on another device. Resolves to whether it has
-   * changed anything now. Devices that run it concurrently have one effect; if they have read different values, the results are a
-   * conflict. Call it at each start, and on a new device again after the first sync. `change` gets the value before it.
+   * changed anything now. Call it at each start, and on a new device again after the first sync.
+   *
+   * Devices that run it concurrently have one effect, and the one that had seen more wins. If a sync brings an edit from before the
+   * migration, `change` is called again. `old` is the value before the migration.
    */
   migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void): Promise<boolean> {
-    return this.#inOrder(() => {
-      if (this.#announce(this.#call<boolean>("isMigrated", stringify(name)))) return false;
-      const steps = record<T>((draft) => change(draft, this.value as Old | null));
+    const run = (): boolean => {
+      const response = this.#call("valueToMigrate", stringify(name));
+      const old = response.blobs[0] && parse(response.blobs[0]);
+      this.#announce(response);
+      if (old === undefined) return false;
+      const steps = this.#showing(old, () => record<T>((draft) => change(draft, structuredClone(old) as Old | null)));
       return this.#announce(this.#call<boolean>("migrate", `[${stringify(name)},${steps}]`));
-    });
+    };
+    this.#migrations.set(name, run);
+    return this.#inOrder(run);
+  }
+
+  /** Returns the paths of the edits from before a migration that it has missed. `[]` stands for edits without a place, such as removals. */
+  unmigrated(name: string): Path[] {
+    return this.#call<Path[]>("unmigrated", stringify(name)).result;
+  }
+
+  /** Lets a migration that reads the document itself see the value before it. */
+  #showing<R>(old: Json, work: () => R): R {
+    this.#beforeMigration = { value: old as T | null };
+    try {
+      return work();
+    } finally {
+      this.#beforeMigration = undefined;
+    }
+  }
+
+  /** Runs the migrations again that have missed an edit. One that fails does so again at the app's next call, which gets the error. */
+  #migrateAgain(): void {
+    for (const [name, run] of this.#migrations) {
+      if (!this.#call<boolean>("migratesAgain", stringify(name)).result) continue;
+      try {
+        run();
+      } catch {
+        this.#migrations.delete(name);
+      }
+    }
   }
 
   /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
@@ -433,6 +476,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   #get(path: unknown): Json | undefined {
+    if (this.#beforeMigration) return structuredClone(valueAt(this.#beforeMigration.value, path as Path)) as Json | undefined;
     const { result, blobs } = this.#call<string | Json[]>("get", stringifyPath(path));
     if (blobs[0]) return parse(blobs[0]);
     return typeof result === "string" ? result : result[0];
@@ -559,7 +603,10 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #subscribe(): void {
     this.#channel = this.connect(() => this.#call<number>("unsent").result)?.open((message) => {
       if (this.#inbox.push(message) > 1) return;
-      this.#inBackground(() => this.#inbox.splice(0).forEach((it) => this.#announce(this.#call("receive", "0", it))));
+      this.#inBackground(() => {
+        for (const it of this.#inbox.splice(0)) this.#announce(this.#call("receive", "0", it));
+        this.#migrateAgain();
+      });
     });
     if (this.#channel) this.#call("connect", stringify(this.key));
   }

@@ -1,7 +1,7 @@
 export { type Change, applyChanges } from "./changes.js";
 export { Client, type ClientEvents, type DocumentOptions, type Options } from "./client.js";
 export type { Collection, CollectionEvents } from "./collection.js";
-export type { Conflict, Document, DocumentEvents, EditOptions, Initial, Peer, Problem, Saved, Status, View } from "./document.js";
+export type { Conflict, ConflictOptions, Document, DocumentEvents, EditOptions, Initial, Peer, Problem, Saved, Status, View } from "./document.js";
 export type { Draft } from "./draft.js";
 export { DvvSet } from "./dvv-set.js";
 export { type Json, type JsonInput, init, initTyped } from "./engine.js";

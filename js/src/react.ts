@@ -7,7 +7,7 @@ import { type BindingOptions, mergePresence } from "./binding.js";
 import { valueAt } from "./changes.js";
 import type { Client, DocumentOptions } from "./client.js";
 import type { Collection } from "./collection.js";
-import type { Conflict, Document, Peer, Saved, Status } from "./document.js";
+import type { Conflict, ConflictOptions, Document, Peer, Saved, Status } from "./document.js";
 import type { Json } from "./engine.js";
 import type { At, Path, PathOf, PathTo } from "./paths.js";
 import { bindTextarea } from "./textarea.js";
@@ -114,17 +114,19 @@ export function useValue<T>(document: Document<T> | undefined, path: Path = []):
 }
 
 /** Returns a document's conflicts. Each change costs a search of the whole document. */
-export function useConflicts<T>(document: Document<T> | undefined): readonly Conflict[] {
+export function useConflicts<T>(document: Document<T> | undefined, options?: ConflictOptions): readonly Conflict[] {
+  // An array that is written in the component is another one at each render.
+  const ignored = JSON.stringify(options?.ignore ?? []);
   const [found, setFound] = useState<{ document: Document<T>; all: Conflict[] }>();
   useEffect(() => {
     if (!document) return;
     const search = (): void => {
-      const all = document.isClosed ? [] : document.allConflicts();
+      const all = document.isClosed ? [] : document.allConflicts({ ignore: JSON.parse(ignored) as string[] });
       setFound((old) => (old?.document === document && JSON.stringify(old.all) === JSON.stringify(all) ? old : { document, all }));
     };
     search();
     return document.on("change", search);
-  }, [document]);
+  }, [document, ignored]);
   return found && found.document === document ? found.all : NONE;
 }
 

@@ -1,13 +1,15 @@
 //! Change events: what a delta has changed, by path.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use causal::{DoubleSpentDot, Reader};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::{StoreBytes, StoreReader, StoreWriter, name_of};
 use crate::kernel::store::Purpose;
-use crate::{Delta, ItemBytes, State};
+use crate::{Delta, ItemBytes, NodeId, State};
 
 /// A change to one place of an object. Events carry the new values and apply in order, so they are enough to keep a view.
 ///
@@ -30,13 +32,43 @@ pub struct ChangeEvent {
     /// Whether an edit, undo or redo at this replica made it.
     pub is_local: bool,
     carried: Vec<Carried>,
+    nodes: Option<Box<[NodeChange]>>,
 }
+
+/// The place that a node of a [`Tree`](crate::Tree) has after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeChange {
+    /// The node.
+    pub node: NodeId,
+    /// Its parent, or `None` for the top level.
+    pub parent: Option<NodeId>,
+    /// Its index among its siblings, or `None` if it is not in the tree.
+    pub index: Option<usize>,
+}
+
+/// An encoded value in pieces, which it shares with its other versions.
+#[derive(Clone, Debug)]
+pub(crate) struct Pieces {
+    pub(crate) groups: Vec<Arc<BTreeMap<u64, Arc<[u8]>>>>,
+    /// Returns the bytes of the value.
+    pub(crate) assemble: fn(&Pieces) -> Option<Vec<u8>>,
+}
+
+impl PartialEq for Pieces {
+    fn eq(&self, other: &Self) -> bool {
+        (self.assemble)(self) == (other.assemble)(other)
+    }
+}
+
+impl Eq for Pieces {}
 
 /// A value in an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Carried {
     /// The hash of its type's name, and its bytes.
     Encoded(u64, Vec<u8>),
+    Shared(u64, Box<Pieces>),
     #[cfg(feature = "json")]
     Json(serde_json::Value),
 }
@@ -61,9 +93,28 @@ impl ChangeEvent {
         self.decode(item_hash::<T>(), |bytes| T::read_item(None, &mut Reader::new(bytes)).ok())
     }
 
+    /// Returns the nodes of a [`Tree`](crate::Tree) that were inserted, moved, removed or edited. To update a view, take them all
+    /// out of their parents, and then insert them in this order. Returns `None` if the tree must be read whole, as after a patch.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let mut tree = Durable::<Tree<Text>, _>::in_memory();
+    /// let (work, note) = tree.edit(|tree| Ok((tree.push(None)?, tree.push(None)?)))?;
+    /// let events = tree.subscribe();
+    /// tree.edit(|tree| tree.move_to(note, Some(work), 0))?;
+    /// let moved = events.recv()?.nodes().expect("an edit lists its nodes")[0];
+    /// assert_eq!((moved.node, moved.parent, moved.index), (note, Some(work), Some(0)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn nodes(&self) -> Option<&[NodeChange]> {
+        self.nodes.as_deref()
+    }
+
     fn decode<T>(&self, type_hash: u64, read: impl Fn(&[u8]) -> Option<T>) -> Option<Vec<T>> {
         let decode = |carried: &Carried| match carried {
             Carried::Encoded(hash, bytes) if *hash == type_hash => read(bytes),
+            Carried::Shared(hash, pieces) if *hash == type_hash => read(&(pieces.assemble)(pieces)?),
             _ => None,
         };
         self.carried.iter().map(decode).collect()
@@ -252,7 +303,13 @@ impl Changes {
     }
 
     pub(crate) fn push(&mut self, kind: ChangeKind) {
-        self.events.push(ChangeEvent { path: self.path.clone(), kind, is_local: self.is_local, carried: Vec::new() });
+        self.events.push(ChangeEvent {
+            path: self.path.clone(),
+            kind,
+            is_local: self.is_local,
+            carried: Vec::new(),
+            nodes: None,
+        });
     }
 
     /// Reports the changes of a part, or its removal if there is none.
@@ -292,6 +349,14 @@ impl Changes {
             }
         });
         self.carry(Carried::Encoded(type_hash, bytes));
+    }
+
+    pub(crate) fn carry_pieces<S: StoreBytes>(&mut self, pieces: Pieces) {
+        self.carry(Carried::Shared(xxh3_64(name_of::<S>().as_bytes()), Box::new(pieces)));
+    }
+
+    pub(crate) fn list_nodes(&mut self, nodes: Box<[NodeChange]>) {
+        self.events.last_mut().expect("an event precedes its nodes").nodes = Some(nodes);
     }
 
     pub(crate) fn carry_item<T: ItemBytes>(&mut self, item: &T) {

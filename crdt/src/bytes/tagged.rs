@@ -148,7 +148,7 @@ pub(crate) struct FieldWriter {
     /// The number of undecodable values that were written.
     pub(crate) undecodable: usize,
     /// Whether one was written without its length, so that nothing can read the output.
-    pub(super) has_raw_bytes: bool,
+    pub(crate) has_raw_bytes: bool,
 }
 
 /// The fields that a reader has met so far.

@@ -86,6 +86,10 @@ pub trait DotStore: Clone + Default + PartialEq {
     /// Whether dots can carry different payloads.
     const HAS_PAYLOADS: bool;
 
+    /// Whether it finds the conflicts of the lists inside it even where those do not show, as a JSON value does.
+    #[doc(hidden)]
+    const FINDS_HIDDEN_CONFLICTS: bool = false;
+
     /// Checks that dots live at the same place in both stores have equal payloads.
     ///
     /// [`State`](crate::State) also checks that no dot is at two different places.

@@ -25,6 +25,8 @@ pub struct Renames<A> {
     pending: Vec<(Dot<A>, NewName<A>)>,
     /// Whether that undo has restored compacted elements. Earlier steps would not find their places among them.
     pub(crate) ends_history: bool,
+    /// Whether the step's contents are gone for good. Its user must not get an earlier step reverted in its place.
+    pub(crate) is_purged: bool,
     /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
     pub(crate) is_undo: bool,
     /// The entries that the edit which is being reverted has made in the journal.
@@ -176,6 +178,7 @@ impl<S: DotStore> UndoStack<S> {
             known: BTreeMap::new(),
             pending: Vec::new(),
             ends_history: false,
+            is_purged: false,
             is_undo: false,
             entries: 0..0,
             is_in_json: false,
@@ -212,6 +215,7 @@ impl<S: DotStore> UndoStack<S> {
         while let Some(index) = steps.iter().rposition(|step| scope.is_none() || step.scope.as_deref() == scope) {
             self.prepared = index;
             renames.pending.clear();
+            renames.is_purged = false;
             (renames.ends_history, renames.is_undo) = (false, direction == Direction::Undo);
             let delta = replica.with_journal(|replica| match steps[index].edits.as_slice() {
                 [only] => Ok(replica.prepare(wall_ms, |edit| only.revert(edit, renames))?.0),
@@ -221,6 +225,9 @@ impl<S: DotStore> UndoStack<S> {
                 return Ok(Some(delta));
             }
             steps.remove(index);
+            if renames.is_purged {
+                break;
+            }
         }
         Ok(None)
     }
@@ -237,6 +244,7 @@ impl<S: DotStore> UndoStack<S> {
             if !so_far.ends_history {
                 effect.revert(edit, &mut so_far)?;
                 renames.ends_history = so_far.ends_history;
+                renames.is_purged = so_far.is_purged;
                 renames.pending.extend(so_far.pending.iter().cloned());
                 so_far.known.extend(so_far.pending.drain(..));
             }

@@ -171,8 +171,9 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         }
     }
 
+    /// Conflicts count, so that its container keeps the place under which they can be read.
     fn shows(&self) -> bool {
-        !self.is_empty() || self.had_elements
+        !self.is_empty() || self.had_elements || (!S::FINDS_HIDDEN_CONFLICTS && self.conflicts().next().is_some())
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
@@ -203,7 +204,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         let slots = if removal.includes_hidden() { &self.slots } else { self.view() };
         let mut items = self.items.removed_by(&delta.items, removal);
         items.retain(|id| removal.includes_hidden() || !self.is_hidden(id));
-        let had_elements = removal.purpose == Purpose::Events && !self.is_empty();
+        let had_elements = removal.purpose == Purpose::Events && self.shows();
         Self { had_elements, ..Self::of(slots.removed_by(&delta.slots, removal), items) }
     }
 

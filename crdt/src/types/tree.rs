@@ -6,8 +6,10 @@
 mod bytes;
 pub(crate) mod conflicts;
 mod cycles;
+mod defaults;
 mod draft;
 mod edit;
+mod events;
 pub(crate) mod id;
 mod index;
 pub(super) mod node;
@@ -21,6 +23,7 @@ use std::fmt::{self, Debug};
 use std::sync::OnceLock;
 
 use crate::types::tree::draft::Draft;
+use crate::types::tree::events::Watch;
 use crate::types::tree::id::NodeId;
 use crate::types::tree::index::Index;
 use crate::types::tree::node::Node;
@@ -84,7 +87,8 @@ use crate::{DotMap, DotStore};
 /// Removed nodes stay in the state until it is [compacted](crate::Durable::compact), or an edit purges them.
 ///
 /// An edit of a node's value has [events](crate::ChangeEvent) under the node's id, as a name. Any other change has one
-/// event with the whole tree.
+/// event, which lists the [nodes that have changed](crate::ChangeEvent::nodes). It also has the whole tree, which costs time
+/// only if it is read.
 #[derive(Clone)]
 pub struct Tree<S: DotStore> {
     nodes: Nodes<S>,
@@ -92,6 +96,7 @@ pub struct Tree<S: DotStore> {
     index: OnceLock<Box<Index>>,
     /// In an edit's delta: the edit's changes to the shape.
     draft: Option<Box<Draft>>,
+    watch: Watch,
 }
 
 type Nodes<S> = DotMap<NodeId, Node<S>>;
@@ -116,7 +121,7 @@ impl<S: DotStore + Debug> Debug for Tree<S> {
 
 impl<S: DotStore> Tree<S> {
     fn of(nodes: Nodes<S>) -> Self {
-        Self { nodes, index: OnceLock::new(), draft: None }
+        Self { nodes, index: OnceLock::new(), draft: None, watch: Watch::default() }
     }
 
     fn index(&self) -> &Index {

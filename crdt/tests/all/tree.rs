@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod defaults;
+mod events;
 mod properties;
 mod specification;
 

@@ -71,7 +71,10 @@ impl Contents for JsonContents {
             },
             "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
             "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),
-            "allConflicts" => return Ok(device.all_conflicts().into_iter().map(conflict).collect()),
+            "allConflicts" => {
+                let ignored: Vec<&str> = argument.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+                return Ok(device.conflicts_except(&ignored).into_iter().map(conflict).collect());
+            }
             "resolve" => {
                 let (id, choice) = (text(&argument[0])?, index(&argument[1])?);
                 return Ok(device.edit(|root| root.resolve(id, choice))?.into());
@@ -85,16 +88,21 @@ impl Contents for JsonContents {
             "ignoresDefaults" => return Ok(device.ignores_defaults().into()),
             "storeDefaults" => return Ok(device.store_defaults()?.into()),
             "create" => device.create(|root| edit(argument, root))?,
-            "isMigrated" => {
-                let mut is_migrated = true;
-                // It also counts as done on a document without edits.
-                device.migrate(text(argument)?, |_, _| {
-                    is_migrated = false;
-                    Ok::<(), Box<dyn Error>>(())
-                })?;
-                return Ok(is_migrated.into());
+            "valueToMigrate" => {
+                // A change that fails leaves the migration due.
+                let outcome = device.migrate::<Box<dyn Error>>(text(argument)?, |old, _| {
+                    blobs.push(old.to_string().into_bytes());
+                    Err("it is due".into())
+                });
+                if blobs.is_empty() {
+                    outcome?;
+                }
             }
             "migrate" => return Ok(device.migrate(text(&argument[0])?, |_, root| edit(&argument[1], root))?.into()),
+            "migratesAgain" => return Ok(device.migrates_again(text(argument)?).into()),
+            "unmigrated" => {
+                return Ok(device.unmigrated(text(argument)?).iter().map(|path| path_value(path)).collect());
+            }
             "subscribe" => self.changes = Some(device.subscribe()),
             other => return Err(format!("there is no operation {other}").into()),
         }

@@ -203,9 +203,23 @@ impl<A: Actor> Json<A> {
     where
         A: 'static,
     {
+        self.conflicts_except(&[])
+    }
+
+    /// Like [`Self::all_conflicts`], without the siblings of members that have these names, such as `updatedAt`. Such a member
+    /// shows its latest write, as any does.
+    #[must_use]
+    pub fn conflicts_except(&self, members: &[&str]) -> Vec<Conflict>
+    where
+        A: 'static,
+    {
         let derivation = Derivation::of_actor_type();
         let mut conflicts = Vec::new();
         for found in self.questions(derivation) {
+            let is_ignored = matches!(found.address.last(), Some(Link::Key(key)) if members.contains(&key.as_str()));
+            if is_ignored && found.kind == ConflictKind::Siblings {
+                continue;
+            }
             let id = found.id(derivation);
             let mut values = found.values;
             if found.kind == ConflictKind::Move {

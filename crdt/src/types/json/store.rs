@@ -4,7 +4,7 @@ use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, DoubleSpentDot,
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::defaults::Defaults;
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
@@ -111,6 +111,7 @@ impl<A: Actor> DotStore for Json<A> {
     type Actor = A;
 
     const HAS_PAYLOADS: bool = true;
+    const FINDS_HIDDEN_CONFLICTS: bool = true;
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<A>> {
         if self.fields.is_blank() || other.fields.is_blank() || self.fields.is_same_flat(&other.fields) {
@@ -495,10 +496,13 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
 
     /// An array or a text is one unit with the atoms that enclose it.
     fn each_unit(&self, walk: &mut Units<A>) {
+        if walk.prepares_events() {
+            return;
+        }
         let fields = self.fields.peek();
         let mut atoms = fields.atoms.iter();
         if atoms.any(|(dot, atom)| matches!(atom.value, Atom::Array | Atom::Text) && walk.is_drafted(dot)) {
-            walk.concurrent(self);
+            walk.whole(Shown::AsSiblings, self);
         } else {
             fields.each_unit(walk);
         }

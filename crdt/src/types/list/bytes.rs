@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use causal::{ActorBytes, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes, PathSegment};
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::bytes::{put_varint, read_record, unload_whole};
 use crate::kernel::twins::held;
 use crate::types::list::{Item, ItemId, List, Slot};
@@ -118,7 +118,7 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
     fn each_unit(&self, walk: &mut Units<A>) {
         let mut dots = held(&self.slots);
         self.items.all().filter(|(id, _)| walk.is_drafted(&id.0)).for_each(|(_, item)| dots.union(&held(&*item)));
-        walk.exclusive(self, &dots);
+        walk.place(Shown::SideBySide, self, &dots);
         self.items.each_unit(walk);
     }
 
@@ -130,6 +130,10 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
             }
             return;
         };
+        // A conflict alone can make the list appear in its container.
+        if splices.is_empty() && self.is_empty() && self.shows() && !added.is_bottom() {
+            return to.push(ChangeKind::Value);
+        }
         let nothing = S::default();
         for splice in &splices {
             to.push(splice.kind());

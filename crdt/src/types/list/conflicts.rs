@@ -2,7 +2,7 @@
 
 use causal::{Actor, Dot};
 
-use crate::kernel::renaming::{FIRST_DEFAULT, from_counter};
+use crate::kernel::renaming::{FIRST_MIGRATED, from_counter};
 use crate::types::list::{ItemId, List};
 use crate::{DotSet, DotStore, Edit, Error};
 
@@ -32,7 +32,7 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     where
         A: 'l,
     {
-        let has_edit = |value: &S| value.shows() && !from_counter(&value.dots(), FIRST_DEFAULT).covers(&value.dots());
+        let has_edit = |value: &S| value.shows() && !from_counter(&value.dots(), FIRST_MIGRATED).covers(&value.dots());
         let removed =
             self.items.entries().iter().filter(move |(_, item)| item.present.is_empty() && has_edit(&item.value));
         removed.map(|(id, item)| (RemovedElement(id.0.clone()), &item.value))

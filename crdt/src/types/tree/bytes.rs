@@ -4,7 +4,7 @@ use causal::{ActorBytes, CausalContext, DecodeError, DotFun, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::item::key_bytes;
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::bytes::{read_record, unload_whole};
 use crate::kernel::twins::held;
 use crate::types::tree::Tree;
@@ -138,6 +138,10 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
 
     /// The changes of the shape are one unit with the new nodes.
     fn each_unit(&self, walk: &mut Units<A>) {
+        if walk.prepares_events() {
+            self.pieces();
+            return;
+        }
         let mut dots = causal::CausalContext::new();
         for (_, node) in self.nodes.iter() {
             dots.extend(node.placements.dots().chain(node.vetoes.dots()).chain(node.removals.dots()).cloned());
@@ -145,8 +149,19 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
                 dots.union(&held(node));
             }
         }
-        walk.exclusive(self, &dots);
+        walk.place(Shown::SideBySide, self, &dots);
         self.nodes.iter().for_each(|(id, node)| walk.inside(&key_bytes(id), &node.value));
+    }
+
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
+        self.visit_defaults(stored, walk);
+    }
+
+    fn carry(&self, to: &mut Changes) {
+        match self.pieces() {
+            Some(pieces) => to.carry_pieces::<Self>(pieces),
+            None => to.carry_store(self),
+        }
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
@@ -155,7 +170,8 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
             node.is_bottom() || (keeps_shape && self.contains(id))
         };
         if !effect.iter().flat_map(|it| it.nodes.iter()).map(|(id, node)| (*id, node)).all(is_value_edit) {
-            return to.push(ChangeKind::Value);
+            to.push(ChangeKind::Value);
+            return self.report_nodes(to);
         }
         let nothing = S::default();
         for id in effect[0].nodes.keys_with(&effect[1].nodes) {

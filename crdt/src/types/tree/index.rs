@@ -56,8 +56,12 @@ impl Index {
     }
 
     /// Follows a merge that has touched these nodes. A node costs its depth and its siblings if it has moved, and its subtree
-    /// if it has appeared or vanished.
-    pub(super) fn update<S: DotStore>(&mut self, nodes: &Nodes<S>, touched: impl Iterator<Item = NodeId>) {
+    /// if it has appeared or vanished. Returns those nodes, and the others that it has changed.
+    pub(super) fn update<S: DotStore>(
+        &mut self,
+        nodes: &Nodes<S>,
+        touched: impl Iterator<Item = NodeId>,
+    ) -> Vec<NodeId> {
         let touched: Vec<NodeId> = touched.collect();
         // Any move may have opened the cycle for which another was skipped.
         let mut changed: Vec<NodeId> = std::mem::take(&mut self.skipped).into_keys().collect();
@@ -70,7 +74,8 @@ impl Index {
             self.skipped.extend(Some((*id, choice.skipped_tags())).filter(|(_, tags)| !tags.is_empty()));
         }
         self.attach(choices.keys().copied());
-        self.update_hidden(choices.into_keys().collect());
+        let mut affected = self.update_hidden(choices.into_keys().collect());
+        affected.extend(&touched);
         for id in touched {
             if nodes.get(&id).is_none() {
                 self.hidden.remove(&id);
@@ -78,6 +83,15 @@ impl Index {
                 self.hidden.insert(id);
             }
         }
+        affected
+    }
+
+    /// Returns the index of a node among its siblings, if it shows.
+    pub(super) fn position(&self, id: NodeId) -> Option<usize> {
+        if !self.shows(id) {
+            return None;
+        }
+        self.children(self.parent(id)).binary_search_by(|it| self.order(*it, id)).ok()
     }
 
     fn is_current<S: DotStore>(&self, id: NodeId, node: Option<&Node<S>>) -> bool {
@@ -122,9 +136,11 @@ impl Index {
         }
     }
 
-    /// Hides or shows these nodes, and passes each change on to their children.
-    fn update_hidden(&mut self, mut pending: Vec<NodeId>) {
+    /// Hides or shows these nodes, and passes each change on to their children. Returns the nodes that it has visited.
+    fn update_hidden(&mut self, mut pending: Vec<NodeId>) -> Vec<NodeId> {
+        let mut visited = Vec::new();
         while let Some(id) = pending.pop() {
+            visited.push(id);
             let placed = self.placed.get(&id).filter(|it| !it.is_removed);
             let shows = placed.is_some_and(|it| it.location.parent.is_none_or(|parent| self.shows(parent)));
             let has_changed = if shows { self.hidden.remove(&id) } else { self.hidden.insert(id) };
@@ -132,5 +148,6 @@ impl Index {
                 pending.extend(self.children(Some(id)));
             }
         }
+        visited
     }
 }

@@ -9,6 +9,7 @@ use crate::kernel::store::Removal;
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::tree::Tree;
+use crate::types::tree::id::NodeId;
 use crate::types::tree::node::Node;
 use crate::{DotStore, Edit, Error};
 
@@ -22,18 +23,20 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.nodes.join(own, &other.nodes, theirs);
         self.index.take();
+        self.watch = Default::default();
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, theirs: &CausalContext<A>) {
         self.nodes.join_delta(own, &delta.nodes, theirs);
         if let Some(index) = self.index.get_mut() {
-            index.update(&self.nodes, delta.nodes.keys().copied());
+            self.watch.note(index.update(&self.nodes, delta.nodes.keys().copied()));
         }
     }
 
     fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.nodes.group(own, &other.nodes, theirs);
         self.index.take();
+        self.watch = Default::default();
     }
 
     /// A removed subtree is garbage once it has no conflicts and every replica has all of it.
@@ -68,12 +71,10 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
         Self::of(self.nodes.part(dots))
     }
 
-    /// Only default values are copied, and they have no removals whose dots would need new names.
     fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
-        self.nodes
-            .iter()
-            .all(|(_, node)| node.removals.is_empty())
-            .then(|| self.nodes.renamed(renaming).map(Self::of))?
+        let copy = |(id, node): (&NodeId, &Node<S>)| Some((id.renamed(renaming), node.renamed(renaming)?));
+        let copies = self.nodes.iter().filter(|(_, node)| !node.is_bottom()).map(copy);
+        copies.collect::<Option<_>>().map(Self::of)
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {

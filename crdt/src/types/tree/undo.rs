@@ -27,6 +27,8 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
         let mut has_shape = false;
         for id in ids {
             let [added, removed] = step_of(id);
+            let is_placed = self.base.is_some_and(|tree| tree.index().location(*id).is_some());
+            renames.is_purged |= added.is_removed() && !is_placed;
             let mut removals = removed.removals.clone();
             // A redo removes the subtree as it is now. The undo of a purge writes all of it again, under new dots.
             let is_purged = !removed.placements.is_empty() && added.placements.is_empty();

@@ -71,7 +71,7 @@ impl Run {
         let author = Author::default();
         let authors = [author.clone(), author];
         let mut run = Self {
-            devices: Devices::new(seed),
+            devices: Devices::new(seed, 2),
             authors,
             positions: Order::default(),
             letters: Order::default(),
@@ -121,7 +121,7 @@ impl Run {
     }
 
     fn sync(&mut self) {
-        self.devices.sync();
+        self.devices.sync([0, 1]);
         let [one, other] = &mut self.authors;
         one.board.writes.append(&mut other.board.writes);
         one.report_all();
@@ -132,10 +132,10 @@ impl Run {
         let mut records = self.authors[who].board.records();
         records.retain(|record| self.authors[who].board.shows(*record));
         let paths: Vec<_> = records.iter().filter_map(|record| self.path(who, *record)).collect();
-        let change = |root: &mut Edit<'_, Json>| {
+        let change = |_: &Json, root: &mut Edit<'_, Json>| {
             paths.iter().try_for_each(|path| root.at(path, |record| record.key("priority").set("low")))
         };
-        if self.devices.migrate(who, &change) {
+        if self.devices.migrate(who, "priority", &change) {
             for record in records {
                 self.authors[who].write(record, Op::Migrate, Vec::new());
             }

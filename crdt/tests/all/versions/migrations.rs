@@ -119,7 +119,7 @@ fn of_runs_that_have_read_different_values_one_stays_whole_with_the_edits_after_
 }
 
 #[test]
-fn migration_of_json_counts_once_and_different_results_are_a_conflict() {
+fn migration_of_json_counts_once_and_the_run_that_has_seen_more_wins() {
     let wrap = |old: &Json, root: &mut Edit<'_, Json>| {
         root.key("tags").set(json!([old.to_value()["tag"]]))?;
         root.key("visits").add(10)
@@ -132,8 +132,7 @@ fn migration_of_json_counts_once_and_different_results_are_a_conflict() {
         assert!(a.migrate("tags", wrap).unwrap() && b.migrate("tags", wrap).unwrap());
         sync(&mut a, &mut b).unwrap();
         let value = a.to_value();
-        assert_eq!((value["tags"].as_array().unwrap().len(), &value["visits"]), (1, &json!(10)), "{value}");
-        assert_eq!(a.all_conflicts().len(), usize::from(other_tag != "red"), "{:?}", a.all_conflicts());
+        assert_eq!((value, a.all_conflicts()), (json!({"tag": other_tag, "tags": [other_tag], "visits": 10}), vec![]));
     }
 }
 
