@@ -349,7 +349,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
       return this.#announce(this.#call<boolean>("migrate", `[${stringify(name)},${steps}]`));
     };
     this.#migrations.set(name, run);
-    return this.#inOrder(run);
+    return this.#inOrder(() => this.#migrateAgain(name, run) ?? run());
   }
 
   /** Returns the paths of the edits from before a migration that it has missed. `[]` stands for edits without a place, such as removals. */
@@ -367,16 +367,17 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     }
   }
 
-  /** Runs the migrations again that have missed an edit. One that fails does so again at the app's next call, which gets the error. */
-  #migrateAgain(): void {
-    for (const [name, run] of this.#migrations) {
-      if (!this.#call<boolean>("migratesAgain", stringify(name)).result) continue;
-      try {
-        run();
-      } catch {
-        this.#migrations.delete(name);
-      }
+  /** Runs a migration again if it has missed an edit. If that fails, the app must still start, and `unmigrated` lists the edit. */
+  #migrateAgain(name: string, run: () => boolean): boolean | undefined {
+    if (!this.#call<boolean>("migratesAgain", stringify(name)).result) return undefined;
+    let hasChanged = false;
+    try {
+      hasChanged = run();
+    } catch {
+      // It is still due then.
     }
+    if (this.#call<boolean>("migratesAgain", stringify(name)).result) this.#migrations.delete(name);
+    return hasChanged;
   }
 
   /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
@@ -605,7 +606,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
       if (this.#inbox.push(message) > 1) return;
       this.#inBackground(() => {
         for (const it of this.#inbox.splice(0)) this.#announce(this.#call("receive", "0", it));
-        this.#migrateAgain();
+        for (const [name, run] of this.#migrations) this.#migrateAgain(name, run);
       });
     });
     if (this.#channel) this.#call("connect", stringify(this.key));

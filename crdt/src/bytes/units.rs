@@ -4,6 +4,8 @@
 //! its path and its contents, under the migration's own actor. So all replicas that write the same give it the same dots, and
 //! it counts once. `durable/migration/rivals.rs` chooses between different units.
 
+use std::collections::BTreeMap;
+
 use causal::{Actor, ActorBytes, CausalContext, Dot, Run};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -15,6 +17,17 @@ use crate::kernel::twins::held;
 
 /// The number of counters for the units of devices that have never synced. Those of all others follow, and so win in a register.
 const COUNTERS: u64 = 1 << 53;
+/// The upper half of those is for units inside JSON records. The top bits there are the record's *tag*, a hash of its id.
+const TAG_SHIFT: u32 = 38;
+const TAGS: u64 = (COUNTERS / 2) >> TAG_SHIFT;
+
+/// The tags of records, by the hashes of their paths.
+pub(crate) type Tags = BTreeMap<u64, u64>;
+
+/// Returns the tag of the record that holds a unit, given the unit's distance from [`FIRST_MIGRATED`].
+pub(crate) fn tag_of(offset: u64) -> Option<u64> {
+    Some((offset % COUNTERS) >> TAG_SHIFT).filter(|tag| *tag >= TAGS && offset < 2 * COUNTERS)
+}
 
 /// Iterates over the runs of dots that migrations have written.
 pub(crate) fn migrated_runs<A: Actor>(dots: &CausalContext<A>) -> impl Iterator<Item = (&A, Run)> {
@@ -42,6 +55,8 @@ pub(crate) struct Place<A> {
 pub struct Units<A> {
     /// The hash of the current path.
     path: u64,
+    /// The tag of the innermost record around it.
+    tag: Option<u64>,
     task: Task<A>,
 }
 
@@ -49,6 +64,7 @@ pub struct Units<A> {
 enum Task<A> {
     Name(Box<Naming<A>>),
     ListPlaces(Vec<Place<A>>),
+    ListRecords(Tags),
     PrepareEvents,
 }
 
@@ -61,21 +77,22 @@ pub(crate) struct Naming<A> {
     /// The units that have lost. They stay removed, so equal contents need other names.
     lost: CausalContext<A>,
     named: CausalContext<A>,
+    pub(crate) tags: Tags,
     pub(crate) names: Pairs<A>,
     /// Those of the names that stay even if their run loses.
     pub(crate) permanent: Pairs<A>,
 }
 
 impl<A: ActorBytes> Units<A> {
-    fn walk<S: StoreBytes<Actor = A>>(store: &S, path: u64, task: Task<A>) -> Task<A> {
-        let mut walk = Self { path, task };
+    fn walk<S: StoreBytes<Actor = A>>(store: &S, task: Task<A>) -> Task<A> {
+        let mut walk = Self { path: 0, tag: None, task };
         store.each_unit(&mut walk);
         walk.task
     }
 
     /// Names the dots that a migration has drafted under its actor.
     pub(crate) fn names<S: StoreBytes<Actor = A>>(delta: &S, naming: Naming<A>) -> Naming<A> {
-        let Task::Name(naming) = Self::walk(delta, 0, Task::Name(Box::new(naming))) else {
+        let Task::Name(naming) = Self::walk(delta, Task::Name(Box::new(naming))) else {
             unreachable!("a walk keeps its task")
         };
         *naming
@@ -83,7 +100,7 @@ impl<A: ActorBytes> Units<A> {
 
     /// Returns the places with units. A JSON value comes before the places inside it.
     pub(crate) fn places<S: StoreBytes<Actor = A>>(state: &S) -> Vec<Place<A>> {
-        let Task::ListPlaces(places) = Self::walk(state, 0, Task::ListPlaces(Vec::new())) else {
+        let Task::ListPlaces(places) = Self::walk(state, Task::ListPlaces(Vec::new())) else {
             unreachable!("a walk keeps its task")
         };
         places
@@ -91,7 +108,7 @@ impl<A: ActorBytes> Units<A> {
 
     /// Lets each tree do now what its first event would have to.
     pub(crate) fn prepare_events<S: StoreBytes<Actor = A>>(state: &S) {
-        Self::walk(state, 0, Task::PrepareEvents);
+        Self::walk(state, Task::PrepareEvents);
     }
 
     pub(crate) fn prepares_events(&self) -> bool {
@@ -100,10 +117,32 @@ impl<A: ActorBytes> Units<A> {
 
     /// Visits a field, an entry or an element.
     pub fn inside<S: StoreBytes<Actor = A>>(&mut self, label: &[u8], store: &S) {
-        let outer = self.path;
-        self.path = xxh3_64_with_seed(label, outer);
+        let outer = (self.path, self.tag);
+        self.path = xxh3_64_with_seed(label, self.path);
+        if let Task::Name(naming) = &self.task {
+            self.tag = naming.tags.get(&self.path).copied().or(self.tag);
+        }
         store.each_unit(self);
-        self.path = outer;
+        (self.path, self.tag) = outer;
+    }
+
+    /// Returns the tags of the records in the JSON arrays of a state.
+    pub(crate) fn tags<S: StoreBytes<Actor = A>>(state: &S) -> Tags {
+        let Task::ListRecords(tags) = Self::walk(state, Task::ListRecords(Tags::new())) else {
+            unreachable!("a walk keeps its task")
+        };
+        tags
+    }
+
+    pub(crate) fn lists_records(&self) -> bool {
+        matches!(self.task, Task::ListRecords(_))
+    }
+
+    /// Notes that the element with a label is a record with this id.
+    pub(crate) fn record(&mut self, label: &[u8], id: u64) {
+        if let Task::ListRecords(tags) = &mut self.task {
+            tags.insert(xxh3_64_with_seed(label, self.path), TAGS + id % TAGS);
+        }
     }
 
     /// Visits a field whose units later edits rely on.
@@ -125,7 +164,7 @@ impl<A: ActorBytes> Units<A> {
     /// Visits some dots of a store as one place.
     pub(crate) fn place<S: StoreBytes<Actor = A>>(&mut self, shown: Shown, store: &S, dots: &CausalContext<A>) {
         match &mut self.task {
-            Task::Name(naming) => naming.name(store, dots, self.path),
+            Task::Name(naming) => naming.name(store, dots, self.path, self.tag),
             Task::ListPlaces(places) => {
                 let mut place = Place { shown, dots: Vec::new() };
                 for (actor, run) in migrated_runs(dots) {
@@ -138,7 +177,7 @@ impl<A: ActorBytes> Units<A> {
                     places.push(place);
                 }
             }
-            Task::PrepareEvents => {}
+            Task::ListRecords(_) | Task::PrepareEvents => {}
         }
     }
 
@@ -151,7 +190,13 @@ impl<A: ActorBytes> Units<A> {
 }
 
 impl<A: ActorBytes> Naming<A> {
-    pub(crate) fn new(actor: A, anchors: CausalContext<A>, lost: CausalContext<A>, is_newcomer: bool) -> Self {
+    pub(crate) fn new(
+        actor: A,
+        anchors: CausalContext<A>,
+        lost: CausalContext<A>,
+        tags: Tags,
+        is_newcomer: bool,
+    ) -> Self {
         let least_counter = if is_newcomer { FIRST_MIGRATED } else { FIRST_MIGRATED + COUNTERS };
         Self {
             actor,
@@ -159,12 +204,13 @@ impl<A: ActorBytes> Naming<A> {
             anchors,
             lost,
             named: CausalContext::new(),
+            tags,
             names: Vec::new(),
             permanent: Vec::new(),
         }
     }
 
-    fn name<S: StoreBytes<Actor = A>>(&mut self, store: &S, dots: &CausalContext<A>, path: u64) {
+    fn name<S: StoreBytes<Actor = A>>(&mut self, store: &S, dots: &CausalContext<A>, path: u64, tag: Option<u64>) {
         let drafted = dots.runs().filter(|(actor, _)| **actor == self.actor);
         let own = collect(|visit| drafted.for_each(|(actor, run)| visit(actor, run))).minus(&self.named);
         if own.is_empty() {
@@ -181,14 +227,18 @@ impl<A: ActorBytes> Naming<A> {
         let renaming = Renaming::new(&numbered_from(FIRST_MIGRATED), None).with_anchors(self.anchors.clone());
         let contents = store.part(&own).renamed(&renaming).unwrap_or_default();
         let mut hash = xxh3_64_with_seed(&StoreWriter::record(|to| contents.write(to)), path);
+        let first_counter = |hash: u64| match tag {
+            Some(tag) => self.least_counter + (tag << TAG_SHIFT) + hash % (1 << TAG_SHIFT),
+            None => self.least_counter + hash % (COUNTERS / 2),
+        };
         // The bound is for the records of a faulty writer, which may cover every counter.
         for _ in self.lost.runs() {
-            if !self.lost.contains(&Dot::new(self.actor.clone(), self.least_counter + hash % COUNTERS)) {
+            if !self.lost.contains(&Dot::new(self.actor.clone(), first_counter(hash))) {
                 break;
             }
             hash = xxh3_64_with_seed(b"again", hash);
         }
-        self.names.extend(numbered_from(self.least_counter + hash % COUNTERS));
+        self.names.extend(numbered_from(first_counter(hash)));
         self.named.union(&own);
     }
 }

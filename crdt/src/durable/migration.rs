@@ -16,7 +16,7 @@ use crate::bytes::units::{Naming, Units};
 use crate::durable::defaults::draft;
 use crate::durable::migration::basis::{Basis, REPAIRER, merged};
 use crate::durable::migration::records::{
-    Numbers, Run, Table, edits_of, number_of_dot, numbers_of, unit_dots, unit_numbers,
+    NOBODY, Numbers, Run, Table, edits_of, number_of_dot, unit_dots, unit_numbers, write_set,
 };
 use crate::durable::migration::rivals::Verdict;
 use crate::durable::{Durable, Source, minter};
@@ -27,8 +27,6 @@ use crate::{Delta, Edit, Error, PathSegment, State, Storage, StoreBytes};
 
 /// The time of every migration: after the defaults, and before any edit.
 const TIME: Hlc = Hlc(1);
-/// A run lists the dots that it has kept only if they take at most so many intervals for each dot that it has changed.
-const KEPT_INTERVALS_PER_DOT: u64 = 4;
 
 fn id_of(name: &str) -> ActorId {
     ActorId(xxh3_64(format!("migration {name}").as_bytes()))
@@ -106,7 +104,7 @@ where
     /// there are any. The empty path stands for edits that have no place, such as removals.
     ///
     /// A call of [`Self::migrate`] usually migrates them. It cannot if this replica no longer has the object from before the
-    /// migration, or if a new result would bring back what has been deleted from a migrated text or list.
+    /// migration, if its `change` fails on that, or if a new result would bring back what has been deleted from a migrated text or list.
     #[must_use]
     pub fn unmigrated(&self, name: &str) -> Vec<Vec<PathSegment>> {
         let missed = self.migration(id_of(name)).missed();
@@ -156,7 +154,11 @@ where
     fn due_basis(&self, id: ActorId) -> Option<Basis<'_, A>> {
         let basis = self.basis(id).filter(|basis| basis.improves(&self.migration(id)))?;
         // It reads the results of those before it.
-        let is_current = |earlier| self.migration(earlier).missed().intersection(&basis.seen).is_empty();
+        let is_current = |earlier| {
+            let earlier = self.migration(earlier);
+            let has_best = earlier.best().is_some_and(|run| basis.upkeep.contains(&Dot::new(NOBODY, run.change)));
+            has_best && earlier.missed().intersection(&basis.seen).is_empty()
+        };
         self.migrations_in(&basis).into_iter().all(is_current).then_some(basis)
     }
 
@@ -170,11 +172,16 @@ where
         }
         let Some(basis) = self.due_basis(id) else { return Ok(false) };
         let Some(old) = basis.state::<S>() else { return Ok(false) };
-        let verdict = rivals::judge(&*old, old.context(), &Default::default());
+        let mut verdict = Verdict { losers: CausalContext::new(), records: CausalContext::new() };
+        for earlier in self.migrations_in(&basis) {
+            verdict.losers.union(&unit_dots(&earlier.into(), &self.migration(earlier).lost));
+        }
         let losers = erasure(&old, &verdict)?;
         let old = merged(old, &[losers], &verdict.losers)?;
         let mut run = Run { seen: basis.seen, is_repeated: true, ..Run::default() };
-        let delta = self.named(id, &old, &Self::draft_run(id, &old, change)?, &mut run)?;
+        // An app that has migrated must go on starting. The missed edits stay listed.
+        let Ok(drafted) = Self::draft_run(id, &old, change) else { return Ok(false) };
+        let delta = self.named(id, &old, &drafted, &mut run)?;
         if self.replaces_edited_unit(id, &run) {
             self.log.drop_basis(id);
             return Ok(false);
@@ -214,7 +221,10 @@ where
         let mut anchors = old.context().clone();
         anchors.union(drafted.context());
         let lost = unit_dots(&id.into(), &Table::Lost(id).read(self.state().context()));
-        let naming = Units::names(drafted.touched(), Naming::new(id.into(), anchors.clone(), lost, run.is_newcomer));
+        let naming = Units::names(
+            drafted.touched(),
+            Naming::new(id.into(), anchors.clone(), lost.clone(), Units::tags(&**old), run.is_newcomer),
+        );
         let refusal =
             || Error::Records("a migration cannot write to a store with a hand-written `DotStore`".to_owned());
         let copy =
@@ -223,17 +233,16 @@ where
         for (_, unit) in units.minus(&new_side(&naming.permanent)).runs() {
             run.units.union(&unit_numbers(unit));
         }
-        run.removed = numbers_of(&removed.dots());
-        if !run.removed.is_empty() {
-            let kept = numbers_of(&old.dots()).minus(&run.removed);
-            let limit = KEPT_INTERVALS_PER_DOT * (run.units.len() + run.removed.len());
-            run.kept = Some(kept).filter(|kept| kept.runs().count() as u64 <= limit);
-        }
+        run.describe_input(&old.dots(), &removed.dots(), &naming.tags);
 
         let mut dots: CausalContext<A> = units.minus(self.state().context());
         let written = copy.part(&dots);
         dots.insert(marker_of(id));
-        run.write(id, self.next_change(), &mut dots);
+        run.change = self.next_change();
+        run.write(id, &mut dots);
+        if !lost.is_empty() {
+            Table::Renamed.add(write_set(&run.units, &mut dots), &mut dots);
+        }
         Table::Upkeep.add(self.next_change(), &mut dots);
         draft(id, |root| {
             root.erase(&removed)?;

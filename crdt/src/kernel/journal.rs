@@ -26,6 +26,8 @@ type Contents<A> = <A as Journaled>::Contents;
 
 /// The number of later entries after which an element that another replica has removed is forgotten.
 const MAX_AGE_OF_REMOVAL: u64 = 4_096;
+/// An own removal stays at least so long, even if it is undone. Concurrent erasures in its element still use the former names.
+const MIN_AGE_OF_OWN_REMOVAL: u64 = 64;
 /// The number of later entries after which an edit can no longer be undone.
 pub(crate) const MAX_AGE_OF_EDIT: u64 = 100_000;
 
@@ -119,8 +121,14 @@ impl<A: Actor> Journal<A> {
             return;
         }
         let first_foreign = first.max(self.next.saturating_sub(MAX_AGE_OF_REMOVAL));
+        let has_history = self.needed_from.is_some();
+        let recent = self.next.saturating_sub(MIN_AGE_OF_OWN_REMOVAL);
         crate::btree::retain(&mut self.removed, &mut |_, it| {
-            it.number >= if it.is_own { first } else { first_foreign }
+            if it.is_own {
+                it.number >= first || (has_history && it.number >= recent)
+            } else {
+                it.number >= first_foreign
+            }
         });
         if self.removed.is_empty() {
             (self.erased, self.dropped) = Default::default();

@@ -3,6 +3,7 @@
 mod app;
 mod bytes;
 mod collections;
+mod compositions;
 mod documents;
 mod examples;
 mod harness;

@@ -53,7 +53,7 @@ impl<'b, A: ActorBytes + From<ActorId> + Send + 'static> Basis<'b, A> {
     pub(super) fn improves(&self, migration: &Migration) -> bool {
         let has_seen_all = migration.runs.iter().all(|run| run.is_newcomer || self.seen.covers(&run.seen));
         let is_done = migration.runs.iter().any(|run| migration.is_intact(run) && run.seen.covers(&self.seen));
-        has_seen_all && !is_done && !migration.missed().is_empty()
+        has_seen_all && !is_done && !migration.runs.is_empty()
     }
 }
 

@@ -6,6 +6,7 @@
 use causal::{ActorBytes, ActorId, CausalContext, Dot, Run as Interval};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::bytes::units::{Tags, migrated_runs, tag_of};
 use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED};
 use crate::kernel::runs::collect;
 use crate::sync::history::Version;
@@ -20,6 +21,8 @@ const COUNTER_BITS: u32 = 20;
 const NUMBER_BITS: u32 = 54;
 /// A number in the table of a run has a [`Field`] above these bits.
 const VALUE_BITS: u32 = 50;
+/// A run lists what it has read only if that takes at most so many intervals for each dot that it has changed.
+const INTERVALS_PER_DOT: u64 = 8;
 
 #[derive(Clone, Copy)]
 pub(super) enum Table {
@@ -29,6 +32,8 @@ pub(super) enum Table {
     RestOfId(u64),
     /// The changes that are runs or their upkeep, and so no edits.
     Upkeep,
+    /// The hashes of results that may differ in their names alone. To a later migration, which removes by name, they are edits.
+    Renamed,
     /// The changes that are runs of a migration.
     Runs(ActorId),
     /// The fields of the run that is this change.
@@ -46,6 +51,7 @@ impl Table {
         let (label, key) = match self {
             Self::Migrations => ("migrations", 0),
             Self::RestOfId(low) => ("rest of id", low),
+            Self::Renamed => ("renamed", 0),
             Self::Upkeep => ("upkeep", 0),
             Self::Runs(id) => ("runs", id.0),
             Self::Run(change) => ("run", change),
@@ -122,7 +128,7 @@ pub(super) fn number_of_dot<A: ActorBytes>(dot: &Dot<A>) -> Number {
     number_of(Event::Dot, &dot.actor, dot.counter)
 }
 
-pub(super) fn numbers_of<A: ActorBytes>(dots: &CausalContext<A>) -> Numbers {
+fn numbers_of<A: ActorBytes>(dots: &CausalContext<A>) -> Numbers {
     let mut numbers = Numbers::new();
     for (actor, run) in dots.runs() {
         add_events(Event::Dot, actor, run, &mut numbers);
@@ -146,6 +152,7 @@ pub(super) fn edits_of<A: ActorBytes + From<ActorId>>(
     is_wanted: &dyn Fn(&A) -> bool,
 ) -> Numbers {
     let mut numbers = changes_of(&version.only(is_wanted)).minus(&Table::Upkeep.read(context));
+    numbers.union(&Table::Renamed.read(context));
     for (actor, run) in context.runs().filter(|(actor, run)| run.first < FIRST_DERIVED && is_wanted(actor)) {
         add_events(Event::Dot, actor, run, &mut numbers);
     }
@@ -176,6 +183,7 @@ enum Field {
     Units,
     Removed,
     Kept,
+    Records,
     Newcomer,
     Repeated,
 }
@@ -183,12 +191,16 @@ enum Field {
 /// One run of a migration.
 #[derive(Default)]
 pub(super) struct Run {
+    /// The number of its change.
+    pub(super) change: u64,
     /// The edits that it has read.
     pub(super) seen: Numbers,
     pub(super) units: Numbers,
     pub(super) removed: Numbers,
     /// The live dots that it has left alone, unless they are too many to list.
     pub(super) kept: Option<Numbers>,
+    /// Likewise the [tags](crate::bytes::units::tag_of) of the records that it has read.
+    pub(super) records: Option<Numbers>,
     /// Whether its device had never synced.
     pub(super) is_newcomer: bool,
     /// Whether it has read a [basis](super::basis), and not the object itself.
@@ -196,7 +208,32 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn write<A: ActorBytes + From<ActorId>>(&self, id: ActorId, change: u64, to: &mut CausalContext<A>) {
+    /// Completes the record of a run that has its units, given the dots and the records that it has found.
+    pub(super) fn describe_input<A: ActorBytes>(
+        &mut self,
+        live: &CausalContext<A>,
+        removed: &CausalContext<A>,
+        tags: &Tags,
+    ) {
+        self.removed = numbers_of(removed);
+        let limit = INTERVALS_PER_DOT * (self.units.len() + self.removed.len());
+        let if_short = |numbers: Numbers| Some(numbers).filter(|it| it.runs().count() as u64 <= limit);
+        let records: Numbers = tags.values().map(|tag| Dot::new(NOBODY, *tag)).collect();
+        if !removed.is_empty() {
+            // An earlier migration may have left units in removed records.
+            let is_hidden =
+                |first| tag_of(first - FIRST_MIGRATED).is_some_and(|tag| !records.contains(&Dot::new(NOBODY, tag)));
+            let mut gone = removed.clone();
+            for (actor, unit) in migrated_runs(live).filter(|(_, unit)| is_hidden(unit.first)) {
+                gone.insert_run(actor.clone(), unit);
+            }
+            self.kept = if_short(numbers_of(&live.minus(&gone)));
+        }
+        self.records = if_short(records);
+    }
+
+    pub(super) fn write<A: ActorBytes + From<ActorId>>(&self, id: ActorId, to: &mut CausalContext<A>) {
+        let change = self.change;
         let low = 1 + id.0 % (1 << NUMBER_BITS);
         Table::Migrations.add(low, to);
         Table::RestOfId(low).add(1 + (id.0 >> NUMBER_BITS), to);
@@ -206,6 +243,7 @@ impl Run {
             (Field::Units, Some(write_set(&self.units, to))),
             (Field::Removed, Some(write_set(&self.removed, to))),
             (Field::Kept, self.kept.as_ref().map(|kept| write_set(kept, to))),
+            (Field::Records, self.records.as_ref().map(|records| write_set(records, to))),
             (Field::Newcomer, self.is_newcomer.then_some(0)),
             (Field::Repeated, self.is_repeated.then_some(0)),
         ];
@@ -227,10 +265,12 @@ impl Run {
             all
         };
         Self {
+            change,
             seen: read(Field::Seen).unwrap_or_default(),
             units: read(Field::Units).unwrap_or_default(),
             removed: read(Field::Removed).unwrap_or_default(),
             kept: read(Field::Kept),
+            records: read(Field::Records),
             is_newcomer: read(Field::Newcomer).is_some(),
             is_repeated: read(Field::Repeated).is_some(),
         }
@@ -281,9 +321,13 @@ impl Migration {
         run.units.intersection(&self.lost).is_empty()
     }
 
-    /// Returns the edits that the best intact run should have seen, and has not.
+    pub(super) fn best(&self) -> Option<&Run> {
+        self.runs.iter().rfind(|run| self.is_intact(run))
+    }
+
+    /// Returns the edits that the best run should have seen, and has not.
     pub(super) fn missed(&self) -> Numbers {
-        match self.runs.iter().rfind(|run| self.is_intact(run)) {
+        match self.best() {
             Some(best) => self.earlier.minus(&best.seen),
             None => self.earlier.clone(),
         }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use causal::{ActorBytes, ActorId, CausalContext, Dot, Run as Interval};
 
 use crate::StoreBytes;
-use crate::bytes::units::{Place, Shown, Units, migrated_runs};
-use crate::durable::migration::records::{Migration, Numbers, Run, Table, unit_dots, unit_numbers};
+use crate::bytes::units::{Place, Shown, Units, migrated_runs, tag_of};
+use crate::durable::migration::records::{Migration, NOBODY, Numbers, Run, Table, unit_dots, unit_numbers};
 use crate::kernel::renaming::FIRST_DERIVED;
 use crate::kernel::runs::{collect, overlap};
 
@@ -89,16 +89,28 @@ fn replaces(winner: &Run, loser: &Run) -> bool {
     is_harmless && winner.seen.covers(&loser.seen)
 }
 
+/// Leaves out the units in records that a run has found removed. They do not show, and an undo or a restore needs them.
+fn in_records_of(run: &Run, units: &Numbers) -> Numbers {
+    let Some(records) = &run.records else { return units.clone() };
+    let mut inside = Numbers::new();
+    for (_, unit) in units.runs() {
+        if tag_of(unit.first - 1).is_none_or(|tag| records.contains(&Dot::new(NOBODY, tag))) {
+            inside.insert_run(NOBODY, unit);
+        }
+    }
+    inside
+}
+
 impl<A: ActorBytes + From<ActorId>> Judge<'_, A> {
     fn remove_outdated_runs(&mut self, migration: &Migration) {
         let mut outdated = Numbers::new();
         let mut current = Numbers::new();
         for (index, run) in migration.runs.iter().enumerate() {
             let first_rival = if migration.is_intact(run) { index + 1 } else { 0 };
-            if migration.runs[first_rival..].iter().any(|winner| migration.is_intact(winner) && replaces(winner, run)) {
-                outdated.union(&run.units);
-            } else {
-                current.union(&run.units);
+            let mut winners = migration.runs[first_rival..].iter();
+            match winners.rfind(|winner| migration.is_intact(winner) && replaces(winner, run)) {
+                Some(winner) => outdated.union(&in_records_of(winner, &run.units)),
+                None => current.union(&run.units),
             }
         }
         let losers = outdated.minus(&current).minus(&migration.lost);

@@ -129,7 +129,10 @@ where
             if Table::Runs(id).read(context).intersection(&super::records::changes_of(stored)).is_empty() {
                 let is_stored =
                     |actor: &A| (1..=stored.of(actor).count).contains(&self.history.version.of(actor).count);
-                self.note_earlier(id, &edits_of(context, &self.history.version, &is_stored));
+                self.note_earlier(
+                    id,
+                    &edits_of(context, &self.history.version, &is_stored).minus(&Table::Renamed.read(context)),
+                );
             }
         }
     }

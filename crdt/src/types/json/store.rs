@@ -494,6 +494,10 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
         self.visit_defaults(stored, walk);
     }
 
+    fn record_id(&self) -> Option<u64> {
+        self.id().map(|id| xxhash_rust::xxh3::xxh3_64(id.to_string().as_bytes()))
+    }
+
     /// An array or a text is one unit with the atoms that enclose it.
     fn each_unit(&self, walk: &mut Units<A>) {
         if walk.prepares_events() {

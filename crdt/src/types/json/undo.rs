@@ -56,7 +56,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             planner.add(part);
         }
         let plan = planner.plan;
-        let mut undo = Undo { state, journal: &mut journal, renames, derivation };
+        let mut undo = Undo { ignored: routes.ignored, state, journal: &mut journal, renames, derivation };
         let outcome = undo.execute(&plan, &mut Stages::new(self.reborrow(), state));
         self.session.journal = journal;
         outcome
@@ -92,6 +92,8 @@ struct Undo<'u, A: Actor> {
     journal: &'u mut Journal<A>,
     renames: &'u mut Renames<A>,
     derivation: Derivation<A>,
+    /// The moves of values that the edit itself has written.
+    ignored: Vec<u64>,
 }
 
 impl<A: Actor> Undo<'_, A> {
@@ -133,7 +135,8 @@ impl<A: Actor> Undo<'_, A> {
         let mut done = 0;
         while let Some(depth) = plan.returns.iter().filter(arrives).map(|it| it.to.depth).filter(|it| *it > done).min()
         {
-            let routes = Routes::since(self.renames.entries.start, self.journal, self.state, self.derivation);
+            let routes = Routes::since(self.renames.entries.start, self.journal, self.state, self.derivation)
+                .without(&self.ignored);
             stages.run(&mut |root| {
                 for (it, parcel) in plan.returns.iter().zip(&mut parcels).filter(|(it, _)| it.to.depth == depth) {
                     let spot = it.to.now(&routes, self.renames);
@@ -166,7 +169,8 @@ impl<A: Actor> Undo<'_, A> {
                 Ok(Some(parcel))
             }
             Whereabouts::Reordered(now) => {
-                let routes = Routes::since(self.renames.entries.start, self.journal, self.state, self.derivation);
+                let routes = Routes::since(self.renames.entries.start, self.journal, self.state, self.derivation)
+                    .without(&self.ignored);
                 if let ([array @ .., Link::Item(id)], Some(slot)) = (&now[..], it.to.now(&routes, self.renames).slot) {
                     root.at_address(array, &mut |array| {
                         let new = array.list().move_behind(id, &slot)?;

@@ -116,6 +116,16 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
 
     /// New elements are one unit with the slots, which name them.
     fn each_unit(&self, walk: &mut Units<A>) {
+        if walk.lists_records() {
+            for (id, item) in self.items.entries().iter().filter(|(_, item)| !item.present.is_empty()) {
+                let label = crate::bytes::item::key_bytes(id);
+                if let Some(record) = item.value.record_id() {
+                    walk.record(&label, record);
+                }
+                walk.inside(&label, item);
+            }
+            return;
+        }
         let mut dots = held(&self.slots);
         self.items.all().filter(|(id, _)| walk.is_drafted(&id.0)).for_each(|(_, item)| dots.union(&held(&*item)));
         walk.place(Shown::SideBySide, self, &dots);

@@ -84,6 +84,7 @@ fn migrated(id: u64, euros: i64) -> Value {
 }
 
 fn check(seed: u64) {
+    println!("seed {seed}");
     let mut random = Rng::with_seed(seed);
     let mut devices = Devices::new(seed, 3);
     let mut prices = BTreeMap::from_iter((0..6).map(|id| (id, 1)));

@@ -43,10 +43,11 @@ impl<A: Actor> Moves<'_, A> {
         passages.extend(self.all.iter().map(|it| Passage { through: it, dots: it.carried.clone() }));
         // Edits inside an element go before its removal, so that a conflict of its copy has them.
         let all = self.state.dots();
-        let mut live = self.with_all_copies(erased, &passages, &mut findings.removed_elements).intersection(&all);
+        let erased = self.with_all_copies(erased, &Dots::new(), &passages, &mut findings.removed_elements);
+        let mut live = erased.intersection(&all);
         if live.is_empty() {
             let dropped = findings.journal.dropped.clone();
-            live = self.with_all_copies(dropped, &passages, &mut findings.removed_elements).intersection(&all);
+            live = self.with_all_copies(dropped, &erased, &passages, &mut findings.removed_elements).intersection(&all);
         }
         if live.is_empty() {
             return Ok(false);
@@ -63,7 +64,7 @@ impl<A: Actor> Moves<'_, A> {
         }
         let onward = self.all.iter().filter(|it| !self.outlives_removal(it));
         let passages: Vec<_> = onward.map(|it| Passage { through: it, dots: it.carried.clone() }).collect();
-        let copies = self.with_all_copies(dots, &passages, &mut Vec::new());
+        let copies = self.with_all_copies(dots, &Dots::new(), &passages, &mut Vec::new());
         let mut atoms = Dots::new();
         for place in self.arrivals.values().filter_map(|(address, _)| self.state.place_at(address)) {
             if copies.covers(&place.atom_dots()) {
@@ -94,6 +95,7 @@ impl<A: Actor> Moves<'_, A> {
     fn with_all_copies(
         &self,
         mut erased: Dots<A>,
+        also_gone: &Dots<A>,
         passages: &[Passage<'_, A>],
         removed_elements: &mut Vec<Address<A>>,
     ) -> Dots<A> {
@@ -103,6 +105,10 @@ impl<A: Actor> Moves<'_, A> {
             rewrites.extend(place.rewrites());
             spared.union(&place.spared_dots());
         });
+        rewrites.retain(|rewrite| !overlaps(&rewrite.void_without, also_gone));
+        // A rewrite that has moved names atoms which were gone by then. Those are in no journal, so the journal's dots cannot
+        // tell whether it is void.
+        let mut only_journaled = Dots::new();
         let mut news = erased.clone();
         while !news.is_empty() {
             let mut copies = Dots::new();
@@ -112,15 +118,18 @@ impl<A: Actor> Moves<'_, A> {
                     removed_elements.push(it.source.clone());
                 }
                 if overlaps(dots, &news) && !it.source.iter().any(is_erased) {
-                    copies.union(&self.renaming(it).dots(&dots.intersection(&news)));
+                    let passing = dots.intersection(&news);
+                    copies.union(&self.renaming(it).dots(&passing));
+                    only_journaled.union(&self.renaming(it).dots(&passing.minus(&it.carried)));
                 }
             }
             news = copies.minus(&erased).minus(&spared);
             // Whether a rewrite is void is known only once all moves have been followed.
             if news.is_empty() {
+                let known = erased.minus(&only_journaled);
                 for rewrite in &rewrites {
                     if !overlaps(&rewrite.void_without, &erased) && !overlaps(&rewrite.void_without, &spared) {
-                        news.union(&rewrite.copies_of(&erased).minus(&erased).minus(&spared));
+                        news.union(&rewrite.copies_of(&known).minus(&erased).minus(&spared));
                     }
                 }
             }

@@ -234,7 +234,12 @@ impl<A: Actor> Moves<'_, A> {
         if source.has_atoms() || !self.is_emptied(it, findings) {
             needed = needed.minus(&source.resets_in_elements());
             // The id of an element that stays is the dot of its presence.
-            needed.union(&layout.ids.minus(&staying));
+            let mut removed_ids = layout.ids.minus(&staying);
+            // So is that of an element which a rival has taken, and which will come from that one's copy.
+            for rival in self.at(&it.source).iter().filter(|rival| rival.id() != it.id()) {
+                removed_ids = removed_ids.minus(&rival.carried);
+            }
+            needed.union(&removed_ids);
         } else {
             needed = needed.minus(&source.resets());
         }

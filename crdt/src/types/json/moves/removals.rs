@@ -155,6 +155,7 @@ impl<A: Actor> Moves<'_, A> {
                     for rival in self.at(address) {
                         journal.note_erased(address, &journal.removed[address].erased_among(&rival.carried));
                     }
+                    self.compare_with_revivals(address, journal, &mut passages);
                     if !self.is_removed_by_itself(image, journal) {
                         break;
                     }
@@ -173,8 +174,10 @@ impl<A: Actor> Moves<'_, A> {
                     journal.dropped.union(&moved.dropped);
                 }
                 // A copy that has moved on has left behind what was erased in it.
-                if let Some(onward) = self.at(image).iter().find(|it| it.has_vacated)
-                    && !journal.removed.contains_key(image)
+                if let Some(onward) = self.around(image).into_iter().find(|it| it.has_vacated)
+                    && (onward.source == *image
+                        || matches!(image.last(), Some(Link::Item(id)) if onward.carried.contains(id)))
+                    && !journal.removed.get(image).is_some_and(|known| known.is_whole)
                 {
                     let waiting = self.state.place_at(image).map(Json::dots).unwrap_or_default();
                     let mut erased =
@@ -182,12 +185,44 @@ impl<A: Actor> Moves<'_, A> {
                     for other in self.around(image) {
                         erased = erased.minus(&other.carried);
                     }
+                    if let Some(known) = journal.removed.get(image) {
+                        erased = erased.minus(&known.contents.dots());
+                    }
                     moved.omitted.union(&erased);
                 }
                 journal.merge(image, moved);
             }
         }
         passages
+    }
+
+    /// Notes what was erased in a removed element, if another replica has brought it back in a copy of its container.
+    fn compare_with_revivals<'m>(
+        &'m self,
+        start: &Address<A>,
+        journal: &mut Journal<A>,
+        passages: &mut Vec<Passage<'m, A>>,
+    ) {
+        let mut address = start.clone();
+        let mut moved: Option<Removed<A>> = None;
+        for _ in &self.all {
+            let Some(outer) = self.around(container_of(&address)).into_iter().find(|it| it.has_vacated) else { break };
+            let Some(image) = self.image(&address, outer).filter(|image| image.len() <= crate::MAX_DEPTH.into()) else {
+                break;
+            };
+            let removed = moved.as_ref().unwrap_or(&journal.removed[start]);
+            if let Some(Link::Item(id)) = address.last() {
+                passages.push(Passage { through: outer, dots: removed.contents.dots().with(id.clone()) });
+            }
+            let renamed = removed.renamed(&self.renaming(outer));
+            for revival in
+                self.at(&image).iter().filter(|it| it.note.is_of_removed && self.arrival_if_original(it).is_some())
+            {
+                journal.note_erased(&image, &renamed.erased_among(&revival.carried));
+            }
+            address = image;
+            moved = Some(renamed);
+        }
     }
 
     /// Takes along the edits that were removed with an element before they could follow its move.
@@ -199,7 +234,8 @@ impl<A: Actor> Moves<'_, A> {
         for it in self.all.iter().filter(|it| it.has_vacated) {
             let Some(removed) = findings.journal.removed.get(&it.source) else { continue };
             let mut edits = removed.contents.cargo().minus(&removed.omitted);
-            for rival in self.at(&it.source) {
+            // What another move has copied comes from that copy, where it may have been erased since.
+            for rival in self.around(&it.source) {
                 edits = edits.minus(&rival.carried);
             }
             // What has moved out of the element follows its own move.
@@ -234,7 +270,16 @@ impl<A: Actor> Moves<'_, A> {
                 |len| journal.removed.get(&address[..len]).is_some_and(|it| it.contents.is_present(&address[len..]));
             (1..address.len()).any(has_it)
         };
-        self.is_discarded(address) && !self.trail(address).last().is_some_and(is_in_container)
+        // It is at the first place from which no move has taken it.
+        let stays = |place: &Address<A>| {
+            let takes = |it: &&Move<A>| {
+                it.source == *place || matches!(place.last(), Some(Link::Item(id)) if it.carried.contains(id))
+            };
+            !self.around(place).iter().any(takes)
+        };
+        let trail = self.trail(address);
+        self.is_discarded(address)
+            && !trail.iter().find(|place| stays(place)).into_iter().chain(trail.last()).any(is_in_container)
     }
 
     /// Moves each removed element to a hidden one, if an edit or a move has come to its place.

@@ -95,7 +95,7 @@ impl<A: Actor> Observer<'_, A> {
         }
         if let Some(depth) = outer.discarded_at {
             let container = self.findings.journal.removed.get(&self.address[..depth]);
-            if container.is_none_or(|it| it.contents.is_present(&self.address[depth..])) {
+            if container.is_none_or(|it| !it.is_whole || it.contents.is_present(&self.address[depth..])) {
                 return false;
             }
         }

@@ -17,6 +17,8 @@ pub(super) struct Routes<'j, A: Actor> {
     pub(super) all: Vec<&'j LoggedMove<A>>,
     by_source: BTreeMap<&'j [Link<A>], Vec<&'j LoggedMove<A>>>,
     derivation: Derivation<A>,
+    /// The numbers of the moves that are left out.
+    pub(super) ignored: Vec<u64>,
 }
 
 /// The time from which a place is followed.
@@ -50,7 +52,7 @@ impl<A: Actor> Route<A> {
 
 impl<'j, A: Actor> Routes<'j, A> {
     pub(super) fn since(first: u64, journal: &'j Journal<A>, root: &Json<A>, derivation: Derivation<A>) -> Self {
-        let mut routes = Self { all: Vec::new(), by_source: BTreeMap::new(), derivation };
+        let mut routes = Self { all: Vec::new(), by_source: BTreeMap::new(), derivation, ignored: Vec::new() };
         for it in journal.moves.range(journal.moves.partition_point(|it| it.number < first)..) {
             // The id of an element is in one value only, but a key may be in several.
             let has_element = it.source.iter().any(|link| matches!(link, Link::Item(_)));
@@ -64,9 +66,17 @@ impl<'j, A: Actor> Routes<'j, A> {
 
     /// Leaves out a move of a value that the edit itself has written.
     pub(super) fn ignore(&mut self, it: &LoggedMove<A>) {
+        self.ignored.push(it.number);
         if let Some(moves) = self.by_source.get_mut(&it.source[..]) {
             moves.retain(|other| other.number != it.number);
         }
+    }
+
+    pub(super) fn without(mut self, numbers: &[u64]) -> Self {
+        for moves in self.by_source.values_mut() {
+            moves.retain(|it| !numbers.contains(&it.number));
+        }
+        self
     }
 
     pub(super) fn renaming(&self, it: &LoggedMove<A>) -> Renaming<A> {
