@@ -577,6 +577,10 @@ where
                 self.log.add(&Record::Change(&change));
                 if !delta.is_named() && delta.touched().is_bottom() {
                     self.erase(&self.history.version.clone());
+                    // A peer compacts only when all have synced. A node does not wait for its devices.
+                    if !self.has_node {
+                        self.drop_bases(0);
+                    }
                 }
                 (Advance::Change(change), delta)
             }

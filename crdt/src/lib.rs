@@ -97,7 +97,7 @@ mod token;
 mod types;
 
 #[doc(hidden)]
-pub use bytes::change::{ChangeEvent, ChangeKind, NodeChange, PathSegment, TextOffset};
+pub use bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset};
 #[doc(hidden)]
 pub use bytes::patch::Patch;
 #[doc(hidden)]
@@ -193,6 +193,8 @@ pub use types::tree::Tree;
 #[doc(hidden)]
 pub use types::tree::conflicts::{TreeConflict, TreeConflictKind};
 #[doc(hidden)]
+pub use types::tree::events::NodeChange;
+#[doc(hidden)]
 pub use types::tree::id::NodeId;
 #[doc(hidden)]
 pub use types::unknown::Unknown;
@@ -224,6 +226,7 @@ pub mod data {
         set::{AwSet, LwwSet, RwSet},
         tree::Tree,
         tree::conflicts::{TreeConflict, TreeConflictKind},
+        tree::events::NodeChange,
         tree::id::NodeId,
         unknown::Unknown,
         zset::ZSet,
@@ -249,7 +252,7 @@ pub mod app {
 pub mod events {
     #[doc(inline)]
     pub use crate::{
-        bytes::change::{ChangeEvent, ChangeKind, NodeChange, PathSegment, TextOffset},
+        bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset},
         sequence::seq::cursor::{Bias, TextCursor},
         sequence::text::Unit,
     };

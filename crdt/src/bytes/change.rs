@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::{StoreBytes, StoreReader, StoreWriter, name_of};
 use crate::kernel::store::Purpose;
-use crate::{Delta, ItemBytes, NodeId, State};
+use crate::{Delta, ItemBytes, State};
 
 /// A change to one place of an object. Events carry the new values and apply in order, so they are enough to keep a view.
 ///
@@ -32,25 +32,23 @@ pub struct ChangeEvent {
     /// Whether an edit, undo or redo at this replica made it.
     pub is_local: bool,
     carried: Vec<Carried>,
-    nodes: Option<Box<[NodeChange]>>,
+    pub(crate) nodes: Option<Box<[NodePlace]>>,
 }
 
-/// The place that a node of a [`Tree`](crate::Tree) has after a change.
+/// A [`NodeChange`](crate::NodeChange) with the ids as numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct NodeChange {
-    /// The node.
-    pub node: NodeId,
-    /// Its parent, or `None` for the top level.
-    pub parent: Option<NodeId>,
-    /// Its index among its siblings, or `None` if it is not in the tree.
-    pub index: Option<usize>,
+pub(crate) struct NodePlace {
+    pub(crate) node: u64,
+    pub(crate) parent: Option<u64>,
+    pub(crate) index: Option<usize>,
 }
+
+pub(crate) type PieceGroup = Arc<BTreeMap<u64, Arc<[u8]>>>;
 
 /// An encoded value in pieces, which it shares with its other versions.
 #[derive(Clone, Debug)]
 pub(crate) struct Pieces {
-    pub(crate) groups: Vec<Arc<BTreeMap<u64, Arc<[u8]>>>>,
+    pub(crate) groups: Vec<PieceGroup>,
     /// Returns the bytes of the value.
     pub(crate) assemble: fn(&Pieces) -> Option<Vec<u8>>,
 }
@@ -91,24 +89,6 @@ impl ChangeEvent {
     #[must_use]
     pub fn items<T: ItemBytes>(&self) -> Option<Vec<T>> {
         self.decode(item_hash::<T>(), |bytes| T::read_item(None, &mut Reader::new(bytes)).ok())
-    }
-
-    /// Returns the nodes of a [`Tree`](crate::Tree) that were inserted, moved, removed or edited. To update a view, take them all
-    /// out of their parents, and then insert them in this order. Returns `None` if the tree must be read whole, as after a patch.
-    ///
-    /// ```
-    /// use crdt::prelude::*;
-    /// let mut tree = Durable::<Tree<Text>, _>::in_memory();
-    /// let (work, note) = tree.edit(|tree| Ok((tree.push(None)?, tree.push(None)?)))?;
-    /// let events = tree.subscribe();
-    /// tree.edit(|tree| tree.move_to(note, Some(work), 0))?;
-    /// let moved = events.recv()?.nodes().expect("an edit lists its nodes")[0];
-    /// assert_eq!((moved.node, moved.parent, moved.index), (note, Some(work), Some(0)));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[must_use]
-    pub fn nodes(&self) -> Option<&[NodeChange]> {
-        self.nodes.as_deref()
     }
 
     fn decode<T>(&self, type_hash: u64, read: impl Fn(&[u8]) -> Option<T>) -> Option<Vec<T>> {
@@ -355,7 +335,7 @@ impl Changes {
         self.carry(Carried::Shared(xxh3_64(name_of::<S>().as_bytes()), Box::new(pieces)));
     }
 
-    pub(crate) fn list_nodes(&mut self, nodes: Box<[NodeChange]>) {
+    pub(crate) fn list_nodes(&mut self, nodes: Box<[NodePlace]>) {
         self.events.last_mut().expect("an event precedes its nodes").nodes = Some(nodes);
     }
 

@@ -12,15 +12,15 @@ use causal::{ActorBytes, ActorId, CausalContext, Dot, Hlc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::change::Changes;
-use crate::bytes::units::{Naming, Units};
+use crate::bytes::units::{Naming, Units, tag_of};
 use crate::durable::defaults::draft;
 use crate::durable::migration::basis::{Basis, REPAIRER, merged};
 use crate::durable::migration::records::{
-    NOBODY, Numbers, Run, Table, edits_of, number_of_dot, unit_dots, unit_numbers, write_set,
+    Migration, NOBODY, Numbers, Run, Table, edits_of, number_of_dot, unit_dots, unit_numbers, write_set,
 };
 use crate::durable::migration::rivals::Verdict;
 use crate::durable::{Durable, Source, minter};
-use crate::kernel::renaming::{FIRST_DERIVED, Renaming, new_side};
+use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED, Renaming, new_side};
 use crate::kernel::runs::overlap;
 use crate::kernel::session::Session;
 use crate::{Delta, Edit, Error, PathSegment, State, Storage, StoreBytes};
@@ -126,7 +126,7 @@ where
         change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
         let id = id_of(name);
-        if self.state().context().contains(&marker_of(id)) {
+        if self.is_migrated(name) {
             return self.migrate_again(id, change);
         }
         self.migrations.idle.insert(id);
@@ -143,6 +143,10 @@ where
         let wall_ms = self.wall_ms();
         self.commit(delta, Source::Edit, wall_ms)?;
         Ok(true)
+    }
+
+    pub(crate) fn is_migrated(&self, name: &str) -> bool {
+        self.state().context().contains(&marker_of(id_of(name)))
     }
 
     #[cfg(feature = "hub")]
@@ -192,14 +196,28 @@ where
         Ok(self.state().dots() != before)
     }
 
-    /// Returns whether a run would replace a text or a list of which an edit has removed a part. That part would come back.
+    /// Returns whether a run would replace a text or a list that an edit has removed, whole or in part. That would come back.
     fn replaces_edited_unit(&self, id: ActorId, run: &Run) -> bool {
         let live = self.state().dots();
+        let migration = self.migration(id);
         let mut units = Numbers::new();
-        for other in self.migration(id).runs {
-            units.union(&other.units.minus(&run.units));
+        for other in &migration.runs {
+            units.union(&other.units.minus(&run.units).minus(&migration.lost));
         }
-        unit_dots(&id.into(), &units).runs().any(|(actor, unit)| overlap(&live, actor, unit) == (false, true))
+        let mut consumed = Numbers::new();
+        for later in Migration::ids(self.state().context()).into_iter().flat_map(|id| self.migration(id).runs) {
+            consumed.union(&later.removed);
+        }
+        for (actor, unit) in unit_dots::<A>(&id.into(), &units).runs() {
+            let (is_whole, has_rest) = overlap(&live, actor, unit);
+            // A unit also goes with its record when that moves, and when a later migration reads it.
+            let may_have_left = tag_of(unit.first - FIRST_MIGRATED).is_some()
+                || consumed.contains(&number_of_dot(&Dot::new(actor.clone(), unit.first)));
+            if !is_whole && unit.last > unit.first && (has_rest || !may_have_left) {
+                return true;
+            }
+        }
+        false
     }
 
     fn draft_run<E: From<Error<A>>>(

@@ -262,6 +262,11 @@ impl<T: Storage, C: Content> Device<T, C> {
         name: &str,
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
     ) -> Result<bool, E> {
+        // A device that has never written may lack the right to.
+        if self.editable()?.is_migrated(name) && (self.count_own(self.version()) == 0 || self.has_only_initial_change())
+        {
+            return Ok(false);
+        }
         let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
         let is_newcomer = self.note.lives.is_empty() && self.version().actors().all(is_own);
         self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))

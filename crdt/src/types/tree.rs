@@ -9,7 +9,7 @@ mod cycles;
 mod defaults;
 mod draft;
 mod edit;
-mod events;
+pub(crate) mod events;
 pub(crate) mod id;
 mod index;
 pub(super) mod node;

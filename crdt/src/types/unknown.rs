@@ -23,6 +23,7 @@ use crate::kernel::store::Removal;
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::bytes::read_box;
+use crate::types::list::conflicts::has_edit;
 use crate::{Boxed, Contribution, DotMap, DotStore, Edit, Error, Held, Seq, StoreBytes, StoreReader, StoreWriter};
 
 /// The fields of a [derived](crate::Crdt) struct that other versions of the app have. Every such struct has one field of
@@ -84,11 +85,13 @@ impl<A: Actor> DotStore for Any<A> {
         }
     }
 
-    /// The edits inside a removed element of a list do not show, as in an app that has the type.
+    /// A list shows if it has an element or a conflict, as in an app that has the type.
     fn shows(&self) -> bool {
         let Self { values, number, map, inner, varints, items, fields } = self;
         match self.list_items() {
-            Some(all) => all.iter().any(|(_, item)| item.positional(0).is_some_and(|present| present.shows())),
+            Some(all) => all.iter().any(|(_, item)| {
+                item.positional(0).is_some_and(Self::shows) || item.positional(1).is_some_and(has_edit)
+            }),
             None => {
                 [values.shows(), number.shows(), varints.shows(), items.shows()].contains(&true)
                     || map.shows()

@@ -79,10 +79,10 @@ type Keyed<S> = Map<String, S>;
 fn edit_outlives_the_removal_of_any_container_around_it() {
     for depth in 0..=10 {
         let [mut a, mut b] = [1, 2].map(|actor| crdt::Replica::<Nested>::new(causal::Minter::once(ActorId(actor))));
-        a.edit(|root| Nest::type_in(root, "a")).unwrap();
+        let _ = a.edit(|root| Nest::type_in(root, "a")).unwrap();
         b.merge(a.state()).unwrap();
-        a.edit(|root| Nest::remove_at(root, depth)).unwrap();
-        b.edit(|root| Nest::type_in(root, "b")).unwrap();
+        let _ = a.edit(|root| Nest::remove_at(root, depth)).unwrap();
+        let _ = b.edit(|root| Nest::type_in(root, "b")).unwrap();
         a.merge(b.state()).unwrap();
         assert_eq!(a.letters().matches('b').count(), 1, "depth {depth}");
     }

@@ -1,4 +1,4 @@
-//! What replicas tell each other about the runs of migrations.
+//! The records by which replicas compare the runs of migrations.
 //!
 //! An object of any type has a causal context, and every release merges that by union. So the records are dots without contents:
 //! a [`Table`] is a derived actor, and its counters are a set of numbers that only grows.

@@ -1,7 +1,7 @@
 //! Chooses between the results of concurrent runs of a migration.
 //!
 //! A run loses to one that had seen all that it had. If each had seen an edit that the other had not, both results stay until
-//! the migration runs again, except at a place that would show them side by side or add them up.
+//! the migration runs again, except in a counter, and in a text or list whose source still exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +33,11 @@ struct Unit<'m, A> {
 struct Judge<'j, A> {
     context: &'j CausalContext<A>,
     live: CausalContext<A>,
-    /// For each migration that this replica can run again: the edits that it would read.
-    repeatable: &'j BTreeMap<ActorId, Numbers>,
     verdict: Verdict<A>,
 }
 
 /// O(n) if runs differ.
-pub(super) fn judge<A, S>(store: &S, context: &CausalContext<A>, repeatable: &BTreeMap<ActorId, Numbers>) -> Verdict<A>
+pub(super) fn judge<A, S>(store: &S, context: &CausalContext<A>) -> Verdict<A>
 where
     A: ActorBytes + From<ActorId>,
     S: StoreBytes<Actor = A>,
@@ -51,7 +49,7 @@ where
     if !has_rivals && migrated_runs(context).all(|(_, run)| run.first < FIRST_LEGACY) {
         return verdict;
     }
-    let mut judge = Judge { context, live: store.dots(), repeatable, verdict };
+    let mut judge = Judge { context, live: store.dots(), verdict };
     for migration in &migrations {
         judge.remove_outdated_runs(migration);
     }
@@ -148,7 +146,9 @@ impl<A: ActorBytes + From<ActorId>> Judge<'_, A> {
             return false;
         }
         let (Some((migration, better)), Some((_, worse))) = (winner.origin, loser.origin) else {
-            let counts = is_live || (winner.origin.is_none() && loser.origin.is_none());
+            let counts = is_live
+                || (winner.origin.is_none()
+                    && (loser.origin.is_none() || !self.context.contains(&legacy_mark(winner))));
             return counts
                 && shown != Shown::AsSiblings
                 && self.legacy_rank(winner, is_live) > self.legacy_rank(loser, true);
@@ -160,11 +160,10 @@ impl<A: ActorBytes + From<ActorId>> Judge<'_, A> {
         if migration.runs[better].seen.covers(&run.seen) {
             return true;
         }
-        let is_repeatable = self.repeatable.get(&migration.id).is_some_and(|seen| seen.covers(&run.seen));
         match shown {
             Shown::AsSiblings => false,
             // Otherwise the unit may be the only trace of an edit.
-            Shown::SideBySide => run.removed.is_empty() || run.is_newcomer || is_repeatable,
+            Shown::SideBySide => run.removed.is_empty() || run.is_newcomer,
             Shown::AsSum => true,
         }
     }

@@ -68,12 +68,14 @@ where
         }
     }
 
-    /// Drops the bases of this age, unless their migrations are about to run again.
+    /// Drops the bases of this age. One whose migration is about to run again stays twice as long.
     pub(crate) fn drop_bases(&mut self, age_ms: u64) {
         for id in self.ids_of_bases() {
             let wall_ms = (self.options.clock)();
-            let is_needed =
-                |it: Basis<'_, A>| wall_ms.saturating_sub(it.made_ms) < age_ms || it.improves(&self.migration(id));
+            let is_needed = |basis: Basis<'_, A>| {
+                let own_age_ms = wall_ms.saturating_sub(basis.made_ms);
+                own_age_ms < age_ms || (own_age_ms < 2 * age_ms && basis.improves(&self.migration(id)))
+            };
             if !self.basis(id).is_some_and(is_needed) {
                 self.log.drop_basis(id);
             }
@@ -187,13 +189,11 @@ where
         if self.migrations.is_done {
             return Ok(false);
         }
-        let mut repeatable = BTreeMap::new();
         for id in self.ids_of_bases() {
             self.update_basis(id);
-            repeatable.extend(self.basis(id).filter(|it| it.improves(&self.migration(id))).map(|it| (id, it.seen)));
         }
         let state = self.state();
-        let mut verdict = rivals::judge(&**state, state.context(), &repeatable);
+        let mut verdict = rivals::judge(&**state, state.context());
         for (id, edits) in &self.migrations.earlier {
             let migration = Migration::read(*id, state.context());
             let news = edits.minus(&migration.earlier);

@@ -10,6 +10,11 @@ use crate::{DotSet, DotStore, Edit, Error};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovedElement<A>(Dot<A>);
 
+/// Returns whether a value shows more than defaults and the results of migrations.
+pub(crate) fn has_edit<S: DotStore>(value: &S) -> bool {
+    value.shows() && !from_counter(&value.dots(), FIRST_MIGRATED).covers(&value.dots())
+}
+
 impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     /// Iterates over the elements that were removed while they were edited, each with the edits that the removal had not seen.
     /// They stay until they are [restored](Edit::restore) or [dismissed](Edit::dismiss). O(n).
@@ -32,7 +37,6 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
     where
         A: 'l,
     {
-        let has_edit = |value: &S| value.shows() && !from_counter(&value.dots(), FIRST_MIGRATED).covers(&value.dots());
         let removed =
             self.items.entries().iter().filter(move |(_, item)| item.present.is_empty() && has_edit(&item.value));
         removed.map(|(id, item)| (RemovedElement(id.0.clone()), &item.value))

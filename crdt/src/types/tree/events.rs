@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::bytes::change::{Changes, NodeChange, Pieces};
+use crate::bytes::change::{ChangeEvent, Changes, NodePlace, PieceGroup, Pieces};
 use crate::types::tree::id::NodeId;
 use crate::types::tree::node::Node;
 use crate::types::tree::{Nodes, Tree};
@@ -16,13 +16,47 @@ use crate::{StoreBytes, StoreReader, StoreWriter};
 const PIECE_SHIFT: u32 = 50;
 const GROUP_SHIFT: u32 = 57;
 
-/// What a tree keeps for its events, once it has had a subscriber.
+/// The place that a node of a [`Tree`] has after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeChange {
+    /// The node.
+    pub node: NodeId,
+    /// Its parent, or `None` for the top level.
+    pub parent: Option<NodeId>,
+    /// Its index among its siblings, or `None` if it is not in the tree.
+    pub index: Option<usize>,
+}
+
+impl ChangeEvent {
+    /// Returns the nodes of a [`Tree`] that were inserted, moved, removed or edited. To update a view, take them all
+    /// out of their parents, and then insert them in this order. Returns `None` if the tree must be read whole, as after a patch.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let mut tree = Durable::<Tree<Text>, _>::in_memory();
+    /// let (work, note) = tree.edit(|tree| Ok((tree.push(None)?, tree.push(None)?)))?;
+    /// let events = tree.subscribe();
+    /// tree.edit(|tree| tree.move_to(note, Some(work), 0))?;
+    /// let moved = events.recv()?.nodes().expect("an edit lists its nodes")[0];
+    /// assert_eq!((moved.node, moved.parent, moved.index), (note, Some(work), Some(0)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn nodes(&self) -> Option<Vec<NodeChange>> {
+        let change =
+            |it: &NodePlace| NodeChange { node: NodeId(it.node), parent: it.parent.map(NodeId), index: it.index };
+        Some(self.nodes.as_ref()?.iter().map(change).collect())
+    }
+}
+
+/// The pieces of a tree, once it has had a subscriber.
 #[derive(Default)]
 pub(super) struct Watch(Mutex<Option<Box<Encoded>>>);
 
 #[derive(Default)]
 struct Encoded {
-    groups: BTreeMap<u64, Arc<BTreeMap<u64, Arc<[u8]>>>>,
+    groups: BTreeMap<u64, PieceGroup>,
     stale_pieces: BTreeSet<u64>,
     /// The nodes that the last delta has written, moved, hidden or revealed.
     changed: Vec<NodeId>,
@@ -102,7 +136,7 @@ impl<S: StoreBytes> Tree<S> {
         let mut changes = BTreeMap::new();
         for node in encoded.changed.iter().copied() {
             let index = self.index().position(node);
-            changes.insert((index, node), NodeChange { node, parent: self.parent(node), index });
+            changes.insert((index, node), NodePlace { node: node.0, parent: self.parent(node).map(|it| it.0), index });
         }
         to.list_nodes(changes.into_values().collect());
     }

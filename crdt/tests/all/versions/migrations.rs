@@ -174,3 +174,36 @@ fn late_run_on_older_values_does_not_bring_back_a_result_that_an_edit_has_replac
     sync(&mut a, &mut b).unwrap();
     assert_eq!([a.heading.to_string(), b.heading.to_string()], ["Braga", "Braga"]);
 }
+
+#[test]
+fn missed_edit_does_not_bring_back_a_text_that_was_cleared() {
+    let [mut a, mut b] = [(); 2].map(|()| Durable::<Trip, _>::in_memory());
+    a.edit(begin).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    b.edit(|trip| trip.title().set("To Faro")).unwrap();
+    a.migrate("heading", upgrade).unwrap();
+    a.edit(|trip| trip.heading().clear()).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    assert_eq!((a.migrate("heading", upgrade), a.heading.len()), (Ok(false), 0));
+    assert_eq!(a.unmigrated("heading"), [[PathSegment::Name("title".into())]]);
+}
+
+#[test]
+fn device_that_has_only_read_leaves_a_missed_edit_to_the_writers() {
+    let migrate = |device: &mut Device<Memory, Typed<Trip>>| {
+        device.migrate::<crdt::hub::DeviceError>("heading", |old, trip| Ok(upgrade(old, trip)?)).unwrap()
+    };
+    let (mut random, mut node) = (Rng::with_seed(1), Node::default());
+    let [mut stale, mut writer, mut reader] = [(); 3].map(|()| device(&Memory::default(), &mut random));
+    stale.edit(begin).unwrap();
+    node.sync(&mut stale);
+    node.sync(&mut writer);
+    writer.edit(|trip| trip.title().set("To Faro")).unwrap();
+    node.sync(&mut writer);
+    node.sync(&mut reader);
+    migrate(&mut stale);
+    node.sync(&mut stale);
+    node.sync(&mut reader);
+    assert_eq!((migrate(&mut reader), reader.unsent()), (false, 0));
+    assert_eq!((migrate(&mut stale), stale.heading.to_string().as_str()), (true, "To Faro"));
+}
