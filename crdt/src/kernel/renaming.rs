@@ -14,8 +14,6 @@ use crate::kernel::runs::{collect, run_of};
 /// The least counter of a derived dot, and the least of a default value.
 pub(crate) const FIRST_DERIVED: u64 = 1 << 57;
 pub(crate) const FIRST_DEFAULT: u64 = 1 << 58;
-/// The least counter of what a migration writes. Edits and their copies lie below it.
-pub(crate) const FIRST_MIGRATED: u64 = FIRST_DERIVED + FIRST_DERIVED / 4;
 
 /// A key that every derived actor has, so that none is a real one even if its other keys cancel.
 const DERIVED_KEY: u64 = 0x9e37_79b9_7f4a_7c15;

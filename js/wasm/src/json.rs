@@ -72,7 +72,9 @@ impl Contents for JsonContents {
             "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
             "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),
             "allConflicts" => {
-                let ignored: Vec<&str> = argument.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+                let names =
+                    argument.as_array().and_then(|all| all.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+                let ignored = names.ok_or("`ignore` must be an array of names")?;
                 return Ok(device.conflicts_except(&ignored).into_iter().map(conflict).collect());
             }
             "resolve" => {
@@ -88,21 +90,16 @@ impl Contents for JsonContents {
             "ignoresDefaults" => return Ok(device.ignores_defaults().into()),
             "storeDefaults" => return Ok(device.store_defaults()?.into()),
             "create" => device.create(|root| edit(argument, root))?,
-            "valueToMigrate" => {
-                // A change that fails leaves the migration due.
-                let outcome = device.migrate::<Box<dyn Error>>(text(argument)?, |old, _| {
-                    blobs.push(old.to_string().into_bytes());
-                    Err("it is due".into())
-                });
-                if blobs.is_empty() {
-                    outcome?;
-                }
+            "isMigrated" => {
+                let mut is_migrated = true;
+                // It also counts as done on a document without edits.
+                device.migrate(text(argument)?, |_, _| {
+                    is_migrated = false;
+                    Ok::<(), Box<dyn Error>>(())
+                })?;
+                return Ok(is_migrated.into());
             }
             "migrate" => return Ok(device.migrate(text(&argument[0])?, |_, root| edit(&argument[1], root))?.into()),
-            "migratesAgain" => return Ok(device.migrates_again(text(argument)?).into()),
-            "unmigrated" => {
-                return Ok(device.unmigrated(text(argument)?).iter().map(|path| path_value(path)).collect());
-            }
             "subscribe" => self.changes = Some(device.subscribe()),
             other => return Err(format!("there is no operation {other}").into()),
         }

@@ -1,4 +1,4 @@
-//! Real replicas of a board, as peers or as the devices of a hub.
+//! Two real replicas of a board, as peers or as the devices of a hub.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,8 +9,7 @@ use crdt::{Memory, Options};
 
 use crate::hub::Node;
 
-pub(crate) type Change<'c> = &'c dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
-type Migration<'c> = &'c dyn Fn(&Json, &mut Edit<'_, Json>) -> Result<(), EditError>;
+pub(super) type Change<'c> = &'c dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
 
 enum Replica {
     Peer(Box<Durable<Json, Memory>>),
@@ -27,9 +26,9 @@ macro_rules! either {
     };
 }
 
-pub(crate) struct Devices {
+pub(super) struct Devices {
     replicas: Vec<Replica>,
-    storages: Vec<Memory>,
+    storages: [Memory; 2],
     node: Option<Node>,
     time_ms: Arc<AtomicU64>,
     random: fastrand::Rng,
@@ -37,18 +36,18 @@ pub(crate) struct Devices {
 
 impl Devices {
     /// The seed chooses the actors, and whether there is a hub.
-    pub(crate) fn new(seed: u64, count: usize) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut node = Node::default();
         node.author = Author::resume(ActorId(random.u64(..)), &node.hub);
         let mut devices = Self {
             replicas: Vec::new(),
-            storages: (0..count).map(|_| Memory::default()).collect(),
+            storages: Default::default(),
             node: Some(node).filter(|_| seed % 2 == 1),
             time_ms: Arc::new(1_800_000_000_000.into()),
             random,
         };
-        devices.replicas = (0..count).map(|who| devices.open(who)).collect();
+        devices.replicas = vec![devices.open(0), devices.open(1)];
         devices
     }
 
@@ -69,33 +68,33 @@ impl Devices {
         )
     }
 
-    pub(crate) fn restart(&mut self, who: usize) {
+    pub(super) fn restart(&mut self, who: usize) {
         self.replicas[who] = self.open(who);
     }
 
-    pub(crate) fn json(&self, who: usize) -> &Json {
+    pub(super) fn json(&self, who: usize) -> &Json {
         either!(&self.replicas[who], it => it)
     }
 
-    pub(crate) fn edit(&mut self, who: usize, change: Change<'_>) {
+    pub(super) fn edit(&mut self, who: usize, change: Change<'_>) {
         either!(&mut self.replicas[who], it => it.edit(change).unwrap());
     }
 
-    pub(crate) fn migrate(&mut self, who: usize, name: &str, change: Migration<'_>) -> bool {
-        either!(&mut self.replicas[who], it => it.migrate(name, |old, root| change(old, root).map_err(DeviceError::from)).unwrap())
+    pub(super) fn migrate(&mut self, who: usize, change: Change<'_>) -> bool {
+        either!(&mut self.replicas[who], it => it.migrate("priority", |_, root| change(root).map_err(DeviceError::from)).unwrap())
     }
 
-    pub(crate) fn undo(&mut self, who: usize) -> bool {
+    pub(super) fn undo(&mut self, who: usize) -> bool {
         either!(&mut self.replicas[who], it => it.undo().unwrap())
     }
 
-    pub(crate) fn redo(&mut self, who: usize) -> bool {
+    pub(super) fn redo(&mut self, who: usize) -> bool {
         either!(&mut self.replicas[who], it => it.redo().unwrap())
     }
 
-    pub(crate) fn sync(&mut self, pair: [usize; 2]) {
+    pub(super) fn sync(&mut self) {
         let first = self.random.usize(..2);
-        match (self.replicas.get_disjoint_mut([pair[first], pair[1 - first]]).unwrap(), &mut self.node) {
+        match (self.replicas.get_disjoint_mut([first, 1 - first]).unwrap(), &mut self.node) {
             ([Replica::Peer(one), Replica::Peer(other)], _) => sync(&mut **one, &mut **other).unwrap(),
             ([Replica::Device(one), Replica::Device(other)], Some(node)) => {
                 node.sync(one);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use causal::Actor;
 
 use crate::kernel::journal::{Journal, Removed};
-use crate::kernel::renaming::{FIRST_MIGRATED, Renaming};
+use crate::kernel::renaming::{FIRST_DEFAULT, Renaming};
 use crate::kernel::repair::{Address, Findings, Link};
 use crate::kernel::twins::held;
 use crate::types::json::copy::Layout;
@@ -286,7 +286,7 @@ impl<A: Actor> Moves<'_, A> {
     pub(super) fn rescue(&self, root: &mut Edit<'_, Json<A>>, journal: &Journal<A>) -> Result<bool, Error<A>> {
         let mut is_changed = false;
         for (address, removed) in journal.removed.iter().filter(|(_, removed)| removed.is_whole) {
-            if !self.state.place_at(address).is_some_and(Json::has_edits) {
+            if !self.state.place_at(address).is_some_and(|place| place.has_edits() && !place.is_listed_whole()) {
                 continue;
             }
             // A removed container goes first, and takes the edits along.
@@ -309,12 +309,19 @@ impl<A: Actor> Json<A> {
         self.has_note(Kind::Spared) || self.departures().iter().any(|(_, note)| note.is_of_removed)
     }
 
+    /// Returns whether 0.4.0 has listed this removed element with all its edits. A rescue would give its conflict another id.
+    fn is_listed_whole(&self) -> bool {
+        let notes = self.notes(&[Kind::Listed]);
+        !self.is_text()
+            && notes.iter().any(|(_, note)| note.key == 0 && note.dots.covers(&self.edits_among(&self.dots())))
+    }
+
     /// Returns whether anybody has written or moved anything inside. Defaults and migrations do not count.
     pub(crate) fn has_edits(&self) -> bool {
         let mut increments = self.increments().into_iter().flat_map(Counter::increments);
         self.fields.atoms.iter().any(|(_, atom)| atom.at > MIGRATED)
-            || increments.any(|dot| dot.counter < FIRST_MIGRATED)
-            || self.fields.text.dots().runs().any(|(_, run)| run.first < FIRST_MIGRATED)
+            || increments.any(|dot| dot.counter < FIRST_DEFAULT)
+            || self.fields.text.dots().runs().any(|(_, run)| run.first < FIRST_DEFAULT)
             || !self.lost_moves().is_empty()
             || self.places().any(|(_, inner, _)| inner.has_edits())
     }
