@@ -74,11 +74,7 @@ pub struct Renaming<A> {
     derivation: Option<(Derivation<A>, u64)>,
     /// The elements that can be anchors. Any other anchor has been compacted.
     pub(crate) anchors: CausalContext<A>,
-    pub(crate) nodes: NodeIds,
 }
-
-/// The new ids of nodes of trees.
-pub(crate) type NodeIds = BTreeMap<u64, u64>;
 
 impl<A> std::fmt::Debug for Renaming<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -89,7 +85,7 @@ impl<A> std::fmt::Debug for Renaming<A> {
 impl<A: Actor> Renaming<A> {
     pub(crate) fn new(pairs: &[(Dot<A>, u64, Dot<A>)], derivation: Option<(Derivation<A>, u64)>) -> Self {
         let listed = crate::btree::collect(pairs.iter().map(|(old, len, new)| (old.clone(), (*len, new.clone()))));
-        Self { listed, derivation, anchors: CausalContext::new(), nodes: NodeIds::new() }
+        Self { listed, derivation, anchors: CausalContext::new() }
     }
 
     /// Returns whether it makes copies at another place, and does not only give dots their names.
@@ -100,10 +96,6 @@ impl<A: Actor> Renaming<A> {
 
     pub(crate) fn with_anchors(self, anchors: CausalContext<A>) -> Self {
         Self { anchors, ..self }
-    }
-
-    pub(crate) fn with_nodes(self, nodes: NodeIds) -> Self {
-        Self { nodes, ..self }
     }
 
     /// Returns the new name of a listed dot, and the number of dots from it on that continue that name.

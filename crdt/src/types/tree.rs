@@ -6,7 +6,6 @@
 mod bytes;
 pub(crate) mod conflicts;
 mod cycles;
-mod defaults;
 mod draft;
 mod edit;
 pub(crate) mod events;

@@ -153,10 +153,6 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
         self.nodes.iter().for_each(|(id, node)| walk.inside(&key_bytes(id), &node.value));
     }
 
-    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
-        self.visit_defaults(stored, walk);
-    }
-
     fn carry(&self, to: &mut Changes) {
         match self.pieces() {
             Some(pieces) => to.carry_pieces::<Self>(pieces),

@@ -45,9 +45,7 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
         let position = self.position_at(parent, index, None)?;
         let at = self.now();
         let dot = self.session.mint()?;
-        let id =
-            self.session.node_ids.get(&dot.counter).copied().unwrap_or_else(|| write_hash(&dot, at, parent, &position));
-        let id = NodeId(id);
+        let id = NodeId(write_hash(&dot, at, parent, &position));
         let to = Location { tag: INSERTION, since: at, parent, position };
         self.node(id).delta.placements.insert(dot, Placement { at, to: to.clone(), fallbacks: Vec::new() });
         self.shape().place(id, to, index);

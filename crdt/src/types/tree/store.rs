@@ -9,7 +9,6 @@ use crate::kernel::store::Removal;
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::tree::Tree;
-use crate::types::tree::id::NodeId;
 use crate::types::tree::node::Node;
 use crate::{DotStore, Edit, Error};
 
@@ -71,10 +70,12 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
         Self::of(self.nodes.part(dots))
     }
 
+    /// Only default values are copied, and they have no removals whose dots would need new names.
     fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
-        let copy = |(id, node): (&NodeId, &Node<S>)| Some((id.renamed(renaming), node.renamed(renaming)?));
-        let copies = self.nodes.iter().filter(|(_, node)| !node.is_bottom()).map(copy);
-        copies.collect::<Option<_>>().map(Self::of)
+        self.nodes
+            .iter()
+            .all(|(_, node)| node.removals.is_empty())
+            .then(|| self.nodes.renamed(renaming).map(Self::of))?
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
