@@ -75,7 +75,7 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     jumps: u64,
 }
 
-/// What has made a delta. An edit is made on the defaults that show, and the others on the stored state alone.
+/// The origin of a delta. An edit is made on the defaults that show, and the others on the stored state alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Edit,

@@ -96,7 +96,7 @@ impl<A: ActorBytes> Units<A> {
         }
     }
 
-    /// Lets each tree do now what its first event would have to.
+    /// Encodes each tree in advance, so that its first event is cheap too.
     pub(crate) fn prepare_events<S: StoreBytes<Actor = A>>(state: &S) {
         state.each_unit(&mut Self { path: 0, task: Task::PrepareEvents });
     }

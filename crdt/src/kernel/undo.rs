@@ -136,7 +136,7 @@ pub(crate) enum Direction {
     Redo,
 }
 
-/// What an edit has done.
+/// The effect of an edit, as its undo needs it.
 #[derive(Clone, Debug)]
 pub(crate) struct Effect<S> {
     /// Its additions and its removals.

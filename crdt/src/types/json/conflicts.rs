@@ -226,7 +226,8 @@ impl<A: Actor> Json<A> {
                 let wanted = found.wanted.and_then(|wanted| self.pointer_to(&wanted));
                 values = vec![self.pointer(container_of(&found.address)).into(), wanted.into()];
             }
-            let listed = values.get(1).filter(|_| found.kind == ConflictKind::RemovedElement).and_then(align::id_of);
+            let listed =
+                if found.kind == ConflictKind::RemovedElement { values.get(1).and_then(align::id_of) } else { None };
             let record = listed.cloned().or_else(|| self.record_around(&found.address));
             conflicts.push(Conflict { id, kind: found.kind, path: found.path, values, record });
         }

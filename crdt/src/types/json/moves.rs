@@ -10,7 +10,7 @@
 //! 2. Just before that merge, the replica has [observed](super::observe) that Bob has erased a dot which Ann has copied.
 //! 3. A repair then [takes the new title along](follow), and [erases the copy](erasures) of the old one.
 //!
-//! The same two steps merge [concurrent moves](rivals) of one card. A [removal](removals) hides the card wherever it has gone.
+//! The same two steps merge [concurrent moves](rivals) of one card. A [removal](removals) hides the card at its destination too.
 //! `tests/all/records/specification.rs` says what the result must be.
 
 mod erasures;
@@ -209,7 +209,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
                     removed.omitted.extend(inner.note_kinds().map(|(dot, _)| dot.clone()))
                 });
             }
-            let contents = place.contents_of(&removed, place.base.filter(|_| !is_other))?;
+            let later_edits = if is_other { None } else { place.base };
+            let contents = place.contents_of(&removed, later_edits)?;
             place.pack(&contents, Reason { motive, rank, takes_all: !is_other })
         })
     }
@@ -228,7 +229,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         };
         let stamp = Stamp { rank, ..Stamp::of(&note) };
         let mut arrival = Arrival { stamp: stamp.clone(), motive, settles: CausalContext::new() };
-        // Whoever moves a value has seen where its lost moves wanted it.
+        // A move settles the conflicts of moves that its author has seen.
         let mut omitted = value.resets_in_elements();
         if motive != Motive::Rescue {
             for (dot, lost) in value.lost_moves() {

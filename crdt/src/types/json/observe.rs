@@ -70,7 +70,7 @@ impl<'o, A: Actor> Side<'o, A> {
     }
 }
 
-/// What holds for a place, or for one around it.
+/// The flags that a place inherits from those around it.
 #[derive(Clone, Copy, Default)]
 struct Scope {
     /// It is a removed element, or the delta moves it. Its value is then listed with that element, or at its destination.

@@ -77,7 +77,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 }
 
-/// What happens at one depth. The deepest go first, so that a value leaves its place with its former contents.
+/// A step of an undo at one depth. The deepest go first, so that a value leaves its place with its former contents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Removal,

@@ -43,7 +43,7 @@ impl Devices {
         let mut devices = Self {
             replicas: Vec::new(),
             storages: Default::default(),
-            node: Some(node).filter(|_| seed % 2 == 1),
+            node: if seed % 2 == 1 { Some(node) } else { None },
             time_ms: Arc::new(1_800_000_000_000.into()),
             random,
         };

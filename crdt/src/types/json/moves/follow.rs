@@ -17,7 +17,7 @@ use crate::types::json::moves::notes::Departure;
 use crate::types::json::places::is_member;
 use crate::{DotStore as _, Edit, Error};
 
-/// What is taken along.
+/// The edits to copy to the destination of a move.
 pub(super) struct Load<'l, A: Actor> {
     /// The contents of the source.
     pub(super) from: Option<&'l Json<A>>,
@@ -32,7 +32,7 @@ impl<'l, A: Actor> Load<'l, A> {
     }
 }
 
-/// What has become of the value of a move.
+/// The later moves of a moved value, and its current place.
 pub(super) struct Way<'m, A> {
     /// The later moves that it has gone through, or must still follow.
     moves: Vec<&'m Move<A>>,

@@ -43,7 +43,7 @@ impl Rank {
     }
 }
 
-/// What all notes of a move have in common.
+/// The fields that all notes of a move share.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamp<A> {
     pub(crate) id: Dot<A>,
@@ -206,7 +206,7 @@ impl<A: Actor> Json<A> {
         lost
     }
 
-    /// Returns whether somebody has dismissed a lost move of this value.
+    /// Returns whether an edit has dismissed a lost move of this value.
     pub(crate) fn has_dismissed(&self, lost: &Stamp<A>) -> bool {
         self.notes(&[Kind::Resolved]).iter().any(|(_, note)| note.key == lost.key && note.len == 0)
     }

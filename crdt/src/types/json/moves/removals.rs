@@ -357,7 +357,9 @@ impl<A: Actor> Json<A> {
     pub(crate) fn resets(&self) -> Dots<A> {
         let mut dots = Dots::new();
         let Some(fields) = self.fields.open() else { return dots };
-        if let Some(counter) = fields.increments.store().filter(|_| fields.atoms.is_empty()) {
+        if fields.atoms.is_empty()
+            && let Some(counter) = fields.increments.store()
+        {
             dots.extend(counter.resets_of_totals().cloned());
         }
         if let Some(list) = fields.array.store() {

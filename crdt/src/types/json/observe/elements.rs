@@ -148,7 +148,10 @@ impl<A: Actor> Observer<'_, A> {
         removed.is_own |= self.merge.is_own_edit;
         // The same edit may have moved something out of it.
         theirs.each_open_place(&mut |address, source, _| {
-            let Some(value) = ours.place_at(address).filter(|_| self.merge.is_named) else { return };
+            if !self.merge.is_named {
+                return;
+            }
+            let Some(value) = ours.place_at(address) else { return };
             if source.departures().iter().any(|(_, note)| !is_member(address) || overlaps(&note.taken, &value.dots())) {
                 removed.omitted.union(&value.dots());
                 removed.omitted.union(&ours.element_dots(address));
@@ -168,7 +171,8 @@ impl<A: Actor> Observer<'_, A> {
         if is_member(&self.address) || (journal.removed.contains_key(&self.address) && !scope.is_being_removed) {
             return;
         }
-        let Some(depth) = scope.discarded_at.filter(|_| !scope.is_being_removed) else {
+        let discarded_at = if scope.is_being_removed { None } else { scope.discarded_at };
+        let Some(depth) = discarded_at else {
             journal.remember(&self.address, ours, &Dots::new());
             return;
         };

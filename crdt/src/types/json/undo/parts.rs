@@ -32,7 +32,7 @@ pub(super) struct Spot<A> {
     pub(super) depth: usize,
 }
 
-/// What an edit has added and removed at a place and inside it.
+/// The additions and removals of an edit at a place and inside it.
 pub(super) struct Part<A: Actor> {
     pub(super) address: Address<A>,
     pub(super) added: Json<A>,

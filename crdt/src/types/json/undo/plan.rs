@@ -334,7 +334,10 @@ impl<A: Actor> Planner<'_, A> {
 
     /// Returns whether an undo must keep a value that the edit has written at an address, because it is another by now.
     fn is_changed(&self, address: &[Link<A>], now: &[Link<A>]) -> bool {
-        let Some(place) = self.state.place_at(now).filter(|_| self.renames.is_undo) else { return false };
+        if !self.renames.is_undo {
+            return false;
+        }
+        let Some(place) = self.state.place_at(now) else { return false };
         let Some(mut written) = self.added.place_at(address).cloned() else { return false };
         // What a redo has written is anchored on earlier tombstones.
         if let Some(stored) = self.state.stored_at(address) {

@@ -30,7 +30,7 @@ pub(super) struct Start {
     pub(super) keys: Vec<u64>,
 }
 
-/// What has become of a place.
+/// The addresses that moves have given a place.
 pub(super) struct Route<A> {
     /// The place itself, and then its image after each move.
     pub(super) places: Vec<Address<A>>,
