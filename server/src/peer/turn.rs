@@ -32,7 +32,11 @@ pub(super) fn pack<'m>(
             send(Lane::Bulk, Outgoing::alone(bytes, &message));
             continue;
         }
-        shared.take().filter(|frame| frame.messages > 0).into_iter().for_each(|it| send(Lane::Requests, it.finished()));
+        if let Some(mut frame) = shared.take().filter(|frame| frame.messages > 0) {
+            // It has room for the whole turn. A returning node alternates thousands of clocks and pulls in one turn.
+            frame.bytes.shrink_to_fit();
+            send(Lane::Requests, frame.finished());
+        }
         let bytes = begin(&(CORE, &message), INITIAL_BYTES);
         let lane = if message.is_bulk() || bytes.len() > BULK_BYTES { Lane::Bulk } else { Lane::Requests };
         send(lane, Outgoing::alone(bytes, &message));
@@ -100,6 +104,15 @@ mod tests {
             (Lane::Requests, Some(701), rest),
         ];
         assert_eq!(frames(&all, Capabilities::OURS).await, expected);
+    }
+
+    #[test]
+    fn frames_between_low_priority_messages_hold_little_spare_memory() {
+        let pull = Message::Pull(PartitionId::of_slot(0), Default::default());
+        let messages: Vec<Message> = (0..500).flat_map(|ticket| [forward(ticket, 10), pull.clone()]).collect();
+        let mut allocated_bytes = 0;
+        pack(messages.iter(), Capabilities::OURS, |_, frame| allocated_bytes += frame.bytes.capacity());
+        assert!(allocated_bytes <= messages.len() * INITIAL_BYTES, "{allocated_bytes} bytes");
     }
 
     #[tokio::test]
