@@ -274,7 +274,7 @@ impl<C: Content + 'static> Document<C> {
     }
 
     /// Runs a migration, which has one effect however many devices run it. See [`Durable::migrate`](crdt::Durable::migrate).
-    /// Call it at each start, and on a new device again after the first sync.
+    /// Call it at each start, and again after a sync, which may bring edits that it has missed.
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -284,6 +284,12 @@ impl<C: Content + 'static> Document<C> {
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), EditError>,
     ) -> Result<bool, DeviceError> {
         self.change(|device| device.migrate(name, |old, place| Ok(change(old, place)?)))
+    }
+
+    /// Returns the places of the edits that a migration has missed. See [`Durable::unmigrated`](crdt::Durable::unmigrated).
+    #[must_use]
+    pub fn unmigrated(&self, name: &str) -> Vec<Vec<crdt::PathSegment>> {
+        lock(&self.replica.state).device_of::<C>().unmigrated(name)
     }
 
     /// Like [`Self::edit`]. Consecutive edits of one group, at most a second apart, are undone together.

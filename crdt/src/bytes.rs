@@ -154,10 +154,16 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
         walk.leaf(self, stored);
     }
 
+    /// Returns a hash of the id of a JSON record.
+    #[doc(hidden)]
+    fn record_id(&self) -> Option<u64> {
+        None
+    }
+
     /// Visits the places at which a migration has written.
     #[doc(hidden)]
     fn each_unit(&self, walk: &mut units::Units<Self::Actor>) {
-        walk.exclusive(self, &crate::kernel::twins::held(self));
+        walk.whole(units::Shown::SideBySide, self);
     }
 
     /// Returns whether an actor may have written to the empty object. A device that rebases has not.

@@ -5,7 +5,7 @@ mod defaults;
 mod device_support;
 mod initialize;
 mod log;
-mod migration;
+pub(crate) mod migration;
 #[cfg(feature = "hub")]
 pub(crate) mod mirror;
 pub(crate) mod options;
@@ -20,9 +20,10 @@ use std::sync::mpsc::Receiver;
 use causal::{ActorId, Lease, Leased, Minter};
 
 use crate::bytes::change::{ChangeEvent, Changes};
-use crate::bytes::units::{Units, migrated_runs};
+use crate::bytes::units::Units;
 use crate::durable::defaults::Overlay;
 use crate::durable::log::{Contents, Log, Record};
+use crate::durable::migration::upkeep::Upkeep;
 use crate::durable::options::{OpenError, Options};
 use crate::durable::storage::{Directory, Storage};
 use crate::durable::subscribers::Subscribers;
@@ -68,9 +69,7 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     defaults: Option<Overlay<S>>,
     /// Whether it is a device, which leaves most repairs to its node.
     has_node: bool,
-    /// Whether the writes of a migration have arrived since the last search for their rivals.
-    has_new_units: bool,
-    has_looked_for_rivals: bool,
+    migrations: Upkeep,
     /// The number of times that what it shows has changed without a change in its history.
     jumps: u64,
 }
@@ -178,8 +177,7 @@ where
             deferral,
             defaults,
             has_node,
-            has_new_units: false,
-            has_looked_for_rivals: false,
+            migrations: Upkeep::default(),
             jumps: 0,
         };
         if is_new {
@@ -292,11 +290,14 @@ where
             self.store_with_defaults(&Delta::default(), wall_ms)?;
             self.update_defaults();
         }
-        self.remove_rivals()?;
+        self.settle_migrations()?;
         for steps in 0.. {
             let wall_ms = if self.replica.findings.is_due { self.wall_ms() } else { break };
             let Some(delta) = self.replica.prepare_repair(wall_ms, steps)? else { break };
+            // A unit that follows a move may meet its rival only there.
+            self.migrations.observe(delta.context());
             self.commit(delta, Source::Repair, wall_ms)?;
+            self.settle_migrations()?;
         }
         self.trim_journal();
         Ok(())
@@ -359,6 +360,7 @@ where
         self.check(delta, false)?;
         if !delta.is_empty() {
             let wall_ms = (self.options.clock)();
+            self.observe_first_runs(delta);
             self.store_own(delta, wall_ms)?;
             self.take(delta);
         }
@@ -397,6 +399,7 @@ where
             self.apply(&erasure)?;
             self.history.forget(&before);
         }
+        self.drop_bases(0);
         self.log.rewrite(self.id, self.replica.state(), &self.history).map_err(failed)
     }
 
@@ -514,7 +517,7 @@ where
 
     /// Merges a checked delta from elsewhere.
     fn take(&mut self, delta: &Delta<S>) {
-        self.has_new_units |= migrated_runs(delta.context()).next().is_some();
+        self.migrations.observe(delta.context());
         let has_events = !self.show_apart(delta, false) && !self.subscribers.is_empty();
         let effect = has_events.then(|| self.state().effect(delta, Purpose::Events));
         self.replica.take_checked(delta);
@@ -574,12 +577,17 @@ where
                 self.log.add(&Record::Change(&change));
                 if !delta.is_named() && delta.touched().is_bottom() {
                     self.erase(&self.history.version.clone());
+                    // A peer compacts only when all have synced. A node does not wait for its devices.
+                    if !self.has_node {
+                        self.drop_bases(0);
+                    }
                 }
                 (Advance::Change(change), delta)
             }
             Update::Patch(version, patch) => {
                 patch.verify(self.state())?;
                 self.check(&patch.delta, version.of(self.actor()).count > self.history.version.of(self.actor()).count)?;
+                self.observe_patch(&version, &patch);
                 self.log.add(&Record::Jump(&version, &patch.delta.to_bytes()));
                 if !patch.delta.is_named() {
                     self.erase(&version);
@@ -588,6 +596,7 @@ where
                 (Advance::Jump(version), patch.delta)
             }
         };
+        self.observe_first_runs(&delta);
         self.history.record(step);
         self.take(&delta);
         Ok(())
@@ -599,7 +608,14 @@ impl<S: StoreBytes, T> Deref for Durable<S, T> {
     type Target = S;
 
     fn deref(&self) -> &S {
-        self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref()).unwrap_or(&self.replica)
+        self.shown_state()
+    }
+}
+
+impl<S: StoreBytes, T> Durable<S, T> {
+    /// Returns the state with the defaults that show.
+    fn shown_state(&self) -> &State<S> {
+        self.defaults.as_ref().and_then(|defaults| defaults.shown.as_ref()).unwrap_or(self.replica.state())
     }
 }
 

@@ -1,4 +1,4 @@
-import { type Change, applyChanges } from "./changes.js";
+import { type Change, applyChanges, valueAt } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
@@ -135,6 +135,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #presence = "null";
   /** The steps that write the defaults. They are not stored, so each load supplies them again. */
   #defaults?: string;
+  /** The migrations that the app has called, in their order. */
+  readonly #migrations = new Map<string, () => boolean>();
+  #beforeMigration?: { value: T | null };
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
@@ -180,6 +183,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** The whole value, not to be modified. It costs nothing to read again, and a change replaces only the objects on its path. */
   get snapshot(): T | null {
+    if (this.#beforeMigration) return this.#beforeMigration.value;
     this.#listen();
     return (this.#snapshot ??= { value: this.value }).value;
   }
@@ -330,15 +334,53 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /**
    * Runs a migration, unless one with this name has changed the document, here or on another device. Resolves to whether it has
-   * changed anything now. Devices that run it concurrently have one effect; if they have read different values, the results are a
-   * conflict. Call it at each start, and on a new device again after the first sync. `change` gets the value before it.
+   * changed anything now. Call it at each start, and on a new device again after the first sync.
+   *
+   * Devices that run it concurrently have one effect, and the one that had seen more wins. If a sync brings an edit from before the
+   * migration, `change` is called again if it takes `old`, which is the value before the migration.
    */
   migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void): Promise<boolean> {
-    return this.#inOrder(() => {
-      if (this.#announce(this.#call<boolean>("isMigrated", stringify(name)))) return false;
-      const steps = record<T>((draft) => change(draft, this.value as Old | null));
+    const run = (): boolean => {
+      // A change that does not take `old` may have read the migrated value before this call.
+      if (change.length < 2 && this.#call<boolean>("migratesAgain", stringify(name)).result) return false;
+      const response = this.#call("valueToMigrate", stringify(name));
+      const old = response.blobs[0] && parse(response.blobs[0]);
+      this.#announce(response);
+      if (old === undefined) return false;
+      const steps = this.#showing(old, () => record<T>((draft) => change(draft, structuredClone(old) as Old | null)));
       return this.#announce(this.#call<boolean>("migrate", `[${stringify(name)},${steps}]`));
-    });
+    };
+    this.#migrations.set(name, run);
+    return this.#inOrder(() => this.#migrateAgain(name, run) ?? run());
+  }
+
+  /** Returns the paths of the edits from before a migration that it has missed. `[]` stands for edits without a place, such as removals. */
+  unmigrated(name: string): Path[] {
+    return this.#call<Path[]>("unmigrated", stringify(name)).result;
+  }
+
+  /** Lets a migration that reads the document itself see the value before it. */
+  #showing<R>(old: Json, work: () => R): R {
+    this.#beforeMigration = { value: old as T | null };
+    try {
+      return work();
+    } finally {
+      this.#beforeMigration = undefined;
+    }
+  }
+
+  /** Runs a migration again if it has missed an edit. If that fails, the app must still start, and `unmigrated` lists the edit. */
+  #migrateAgain(name: string, run: () => boolean): boolean | undefined {
+    if (!this.#call<boolean>("migratesAgain", stringify(name)).result) return undefined;
+    let hasChanged = false;
+    try {
+      // Each run reads one of a place's siblings.
+      while (run()) hasChanged = true;
+    } catch {
+      // It is still due then.
+    }
+    if (this.#call<boolean>("migratesAgain", stringify(name)).result) this.#migrations.delete(name);
+    return hasChanged;
   }
 
   /** @internal Writes the first values of a new document. Unlike initial values they are an edit, which cannot be undone. */
@@ -438,6 +480,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   }
 
   #get(path: unknown): Json | undefined {
+    if (this.#beforeMigration) return structuredClone(valueAt(this.#beforeMigration.value, path as Path)) as Json | undefined;
     const { result, blobs } = this.#call<string | Json[]>("get", stringifyPath(path));
     if (blobs[0]) return parse(blobs[0]);
     return typeof result === "string" ? result : result[0];
@@ -564,7 +607,10 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #subscribe(): void {
     this.#channel = this.connect(() => this.#call<number>("unsent").result)?.open((message) => {
       if (this.#inbox.push(message) > 1) return;
-      this.#inBackground(() => this.#inbox.splice(0).forEach((it) => this.#announce(this.#call("receive", "0", it))));
+      this.#inBackground(() => {
+        for (const it of this.#inbox.splice(0)) this.#announce(this.#call("receive", "0", it));
+        for (const [name, run] of this.#migrations) this.#migrateAgain(name, run);
+      });
     });
     if (this.#channel) this.#call("connect", stringify(this.key));
   }

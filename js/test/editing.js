@@ -261,6 +261,25 @@ test("a migration that two devices run offline has one effect", async () => {
   assert.deepEqual([ann.value, bob.value, ann.allConflicts()], [expected, expected, []]);
 });
 
+test("a migration on a stale copy runs again when the missed edits arrive", async () => {
+  const [[ann, hers], [bob]] = [await open("stale"), await open("stale")];
+  await bob.edit((draft) => draft.set([], { title: "draft", euros: 7 }));
+  await until(() => ann.get(["title"]));
+  hers.setOnline(false);
+  await bob.edit((draft) => draft.set(["title"], "final"));
+  await bob.synced();
+  await bob.close();
+  await ann.migrate("v2", (draft, old) => {
+    draft.set(["name"], old.title);
+    draft.set(["cents"], 100 * ann.get(["euros"]));
+    draft.remove(["title"]);
+    draft.remove(["euros"]);
+  });
+  hers.setOnline(true);
+  await until(() => ann.get(["name"]) === "final");
+  assert.deepEqual([ann.value, ann.allConflicts(), ann.unmigrated("v2")], [{ name: "final", cents: 700 }, [], []]);
+});
+
 test("the siblings of an ignored member are not listed", async () => {
   const [[ann, hers], [bob]] = [await open("ignored"), await open("ignored")];
   await bob.edit((draft) => draft.set([], { title: "a", updatedAt: 0 }));

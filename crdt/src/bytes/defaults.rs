@@ -11,7 +11,7 @@ use causal::{ActorBytes, ActorId, CausalContext, Dot};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::bytes::{StoreBytes, StoreWriter};
-use crate::kernel::renaming::{FIRST_DEFAULT, Pairs, Renaming, from_counter, push_pair};
+use crate::kernel::renaming::{Alias, FIRST_DEFAULT, NodeIds, Pairs, Renaming, from_counter, push_pair};
 use crate::kernel::twins::held;
 
 /// The actor of all default values. It is the hash of a secret that every device knows.
@@ -22,6 +22,8 @@ pub(crate) const ACTOR: ActorId = ActorId(0xffff_fa54_bf22_9696);
 pub(crate) enum Range {
     #[cfg(feature = "json")]
     Opening = 1,
+    /// The nodes of trees. 0.4.0 would give up its own tree for one with greater counters.
+    Nodes = 2,
     Contents = 4,
     #[cfg(feature = "json")]
     Closing = 8,
@@ -61,6 +63,12 @@ pub struct Defaults<'d, A> {
     pub(crate) accounted: u64,
     /// The names of the defaults at all other places.
     pub(crate) unaccounted: CausalContext<A>,
+    /// The ids that nodes of trees must get in a second draft, by the counters of their insertions.
+    pub(crate) node_ids: NodeIds,
+    pub(crate) node_twins: NodeIds,
+    pub(crate) aliases: Vec<Alias<A>>,
+    /// The ids that the nodes had in the first draft.
+    pub(crate) first_node_ids: NodeIds,
 }
 
 impl<'d, A: ActorBytes> Defaults<'d, A> {
@@ -82,6 +90,10 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
             losers,
             accounted,
             unaccounted,
+            node_ids: NodeIds::new(),
+            node_twins: NodeIds::new(),
+            aliases: Vec::new(),
+            first_node_ids: NodeIds::new(),
         }
     }
 
@@ -116,6 +128,14 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
 
     pub(crate) fn has_seen(&self, dot: &Dot<A>) -> bool {
         self.seen.contains(dot)
+    }
+
+    pub(crate) fn seen_among(&self, dots: &CausalContext<A>) -> CausalContext<A> {
+        self.seen.intersection(dots)
+    }
+
+    pub(crate) fn is_marked(&self) -> bool {
+        self.has_seen(&self.dot(Range::Contents, None, 0))
     }
 
     /// Notes the marker of the current place, and returns whether the object has it.

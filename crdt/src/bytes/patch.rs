@@ -76,7 +76,6 @@ impl<S: StoreBytes> Patch<S> {
         }
     }
 
-    #[cfg(feature = "hub")]
     pub(crate) fn senders_context(&self) -> &CausalContext<S::Actor> {
         &self.context
     }

@@ -6,7 +6,7 @@ use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::item::key_bytes;
 use crate::bytes::tagged::{NUMBER, VALUES};
 use crate::bytes::undecodable::exact_key;
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 use crate::{DotMap, DotStore};
 
@@ -54,7 +54,7 @@ impl<A: ActorBytes, V: PayloadBytes<A>> StoreBytes for DotFun<A, V> {
     }
 
     fn each_unit(&self, walk: &mut Units<A>) {
-        if V::IS_NUMBER { walk.exclusive(self, &DotStore::dots(self)) } else { walk.concurrent(self) }
+        walk.whole(if V::IS_NUMBER { Shown::AsSum } else { Shown::AsSiblings }, self);
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {

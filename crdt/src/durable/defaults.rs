@@ -4,7 +4,7 @@ use causal::{ActorBytes, ActorId, CausalContext, Dot, Hlc};
 
 use crate::bytes::defaults::{ACTOR, Defaults, Legacy};
 use crate::durable::minter;
-use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, Renaming, from_counter, old_side};
+use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, NodeIds, Renaming, from_counter, old_side};
 use crate::kernel::twins::held;
 use crate::sync::history::Version;
 use crate::{Delta, Edit, Error, Replica, State, StoreBytes};
@@ -16,6 +16,8 @@ const TWIN_KEY: u64 = 0x7477_696e;
 pub(crate) struct Overlay<S: StoreBytes> {
     /// The defaults, as an edit of an empty object wrote them.
     draft: State<S>,
+    /// The ids that 0.4.0 gave their nodes of trees.
+    first_node_ids: NodeIds,
     /// The actor that 0.3.0 gave them.
     legacy_actor: S::Actor,
     /// The change that they make to the stored state.
@@ -48,7 +50,41 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
         defaults.touched().renamed(&Renaming::new(&[], None))?;
         let mut draft = State::<S>::new();
         draft.take(defaults);
-        Some(Self { draft, legacy_actor, pending: Delta::default(), shown: None, basis: (usize::MAX, 0) })
+        Some(Self {
+            draft,
+            first_node_ids: NodeIds::new(),
+            legacy_actor,
+            pending: Delta::default(),
+            shown: None,
+            basis: (usize::MAX, 0),
+        })
+    }
+
+    /// Drafts the defaults again if they have trees, so that each node has the id of its value.
+    pub(crate) fn identify_nodes<E: From<Error<A>>>(
+        &mut self,
+        stored: &State<S>,
+        change: &impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut walk = Defaults::new(ACTOR.into(), stored.context(), None);
+        self.draft.each_default([Some(&**stored); 2], &mut walk);
+        if walk.node_ids.is_empty() {
+            return Ok(());
+        }
+        let mut second = State::<S>::new();
+        second.take(&draft(ActorId(0), |root| {
+            root.session.node_ids = walk.node_ids;
+            change(root)
+        })?);
+        let unchanged = Renaming::new(&[], None).with_anchors(held(&*second));
+        let back = unchanged.clone().with_nodes(walk.first_node_ids.clone());
+        if second.renamed(&back) == self.draft.renamed(&unchanged) {
+            self.draft = second;
+            self.first_node_ids = walk.first_node_ids;
+            return Ok(());
+        }
+        // A default value holds the id of a node, so the ids must stay. The app may keep those of the last call.
+        draft(ActorId(0), change).map(drop)
     }
 
     /// Returns whether the pending change removes stored contents, which other replicas still show.
@@ -114,6 +150,7 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
 
     fn change_of(&self, stored: &State<S>, version: &Version<A>) -> Delta<S> {
         let mut walk = Defaults::new(ACTOR.into(), stored.context(), self.legacy_in(stored, version));
+        walk.first_node_ids.clone_from(&self.first_node_ids);
         self.draft.each_default([Some(&**stored); 2], &mut walk);
         let drafted = held(&*self.draft);
         if let Some(Legacy { actor, is_equal: false }) = &walk.legacy {
@@ -126,7 +163,9 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
                 }
             }
         }
-        let copy = self.draft.renamed(&Renaming::new(&walk.names, None).with_anchors(drafted)).unwrap_or_default();
+        let mut renaming = Renaming::new(&walk.names, None).with_anchors(drafted);
+        renaming.aliases.clone_from(&walk.aliases);
+        let copy = self.draft.renamed(&renaming).unwrap_or_default();
         let mut dots = walk.missing.clone();
         dots.extend(walk.markers.iter().cloned());
         let (removed, followed) = Self::yield_to_twins(&walk, stored, &mut dots);
@@ -149,7 +188,9 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
         let (live, all, followers) = (stored.dots(), held(&**stored), walk.followers.minus(&twinned));
         let mut pairs = walk.twins.clone();
         pairs.extend(Renaming::new(&[], None).pairs(&stored.context().minus(&twinned).minus(&followers)));
-        let renaming = Renaming::new(&pairs, Some((derivation, TWIN_KEY))).with_anchors(all.clone());
+        let renaming = Renaming::new(&pairs, Some((derivation, TWIN_KEY)))
+            .with_anchors(all.clone())
+            .with_nodes(walk.node_twins.clone());
         // When they first meet, a default that is not live was removed by an edit, and so must its twin be.
         if !stored.context().contains(&Self::meeting()) {
             removed.union(&renaming.dots(&twinned.minus(&live)));

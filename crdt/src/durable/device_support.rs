@@ -103,7 +103,7 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
                     self.history.record(step);
                     self.take(&delta);
                 }
-                Replayed::Note(note) => self.log.note = note,
+                Replayed::Note(note) => self.log.take_note(note),
             }
         }
         self.replica.set_minter(minter(self.id, self.replica.state()));
@@ -160,6 +160,9 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
         let history = History::new(version, Vec::new());
+        // The bases know edits by dots that are gone.
+        self.log.bases.clear();
+        self.migrations = Default::default();
         let before = std::mem::replace(&mut self.log.note, note);
         self.log.rewrite(id, &state, &history).inspect_err(|_| self.log.note = before).map_err(failed)?;
         let has_changed = state != *self.state();

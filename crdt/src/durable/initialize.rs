@@ -87,6 +87,7 @@ where
         let bytes = first.to_bytes();
         let id = legacy_actor(&bytes);
         if let Some(mut overlay) = Overlay::new(&first, id.into()) {
+            overlay.identify_nodes(self.state(), &change)?;
             overlay.shown = self.defaults.take().and_then(|old| old.shown);
             self.defaults = Some(overlay);
             self.update_defaults();

@@ -1,5 +1,6 @@
 //! The bytes of a durable replica: a frame with a snapshot, then a frame for each write. FORMAT.md specifies them.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use causal::{ActorBytes, ActorId, DecodeError, Reader, Reason};
@@ -22,6 +23,8 @@ const ACTOR: u8 = 1;
 const CHANGE: u8 = 2;
 const JUMP: u8 = 3;
 const NOTE: u8 = 4;
+/// Starts a note that is the basis of a migration. The owner's note follows it, so 0.4.0 opens the log and ignores it.
+const BASIS: &[u8] = b"\xffbasis";
 
 /// A new snapshot is written once the records after the last exceed this size and an eighth of its frame.
 const LEAST_RECORD_BYTES: u64 = 8 * 1024;
@@ -166,6 +169,8 @@ pub(super) struct Log<T> {
     frame: Vec<u8>,
     /// The latest [`Record::Note`].
     pub(super) note: Vec<u8>,
+    /// The encoded bases, by the ids of their migrations.
+    pub(super) bases: BTreeMap<ActorId, Vec<u8>>,
 }
 
 impl<T: Storage> Log<T> {
@@ -183,6 +188,7 @@ impl<T: Storage> Log<T> {
             deferred_bytes: 0,
             frame: Vec::new(),
             note: Vec::new(),
+            bases: BTreeMap::new(),
         };
         let Some(causal::Loaded { bytes, is_original }) = loaded else {
             let history = History::new(Version::default(), Vec::new());
@@ -206,7 +212,7 @@ impl<T: Storage> Log<T> {
                             contents.state.take(&delta);
                             contents.history.record(step);
                         }
-                        Replayed::Note(note) => log.note = note,
+                        Replayed::Note(note) => log.take_note(note),
                     });
                     replayed.map_err(|why| undecoded(why, at))?;
                     (at, log.record_bytes) = (at + len, log.record_bytes + payload.len());
@@ -215,6 +221,10 @@ impl<T: Storage> Log<T> {
                 Err(_) => return Err(damaged(at)),
             }
         }
+        // A new snapshot would write the bases again, so they are no reason for one.
+        let basis_bytes: usize = log.bases.values().map(Vec::len).sum();
+        log.snapshot_len = (at as u64).min(log.snapshot_len + basis_bytes as u64);
+        log.record_bytes -= basis_bytes;
         contents.dropped_bytes = bytes.len() - at;
         log.len = Some(at as u64).filter(|_| at == bytes.len());
         contents.id = contents.id.filter(|_| is_original && at == bytes.len());
@@ -248,6 +258,27 @@ impl<T: Storage> Log<T> {
     /// Queues a record that the state includes.
     pub(super) fn add<A: ActorBytes>(&mut self, record: &Record<'_, A>) {
         record.write(&mut self.pending);
+    }
+
+    /// Takes a note that was read from the storage.
+    pub(super) fn take_note(&mut self, note: Vec<u8>) {
+        match note.strip_prefix(BASIS).and_then(<[u8]>::split_first_chunk) {
+            Some((id, basis)) => _ = self.bases.insert(ActorId(u64::from_le_bytes(*id)), basis.to_vec()),
+            None => self.note = note,
+        }
+    }
+
+    /// Queues the basis of a migration.
+    pub(super) fn set_basis(&mut self, id: ActorId, basis: Vec<u8>) {
+        write_basis(id, &basis, &mut self.pending);
+        Record::<ActorId>::Note(&self.note).write(&mut self.pending);
+        self.bases.insert(id, basis);
+    }
+
+    /// Lets the next write erase a basis.
+    pub(super) fn drop_basis(&mut self, id: ActorId) {
+        self.bases.remove(&id);
+        self.expire();
     }
 
     /// Queues an edit.
@@ -333,10 +364,16 @@ impl<T: Storage> Log<T> {
         payload.extend(state.to_snapshot());
         let (mut frames, mut note) = (Vec::new(), Vec::new());
         encode(&payload, 0, COMPRESSED_FROM_BYTES, &mut frames)?;
-        let snapshot_len = frames.len() as u64;
-        if !self.note.is_empty() {
+        let mut snapshot_len = frames.len() as u64;
+        for (id, basis) in &self.bases {
+            write_basis(*id, basis, &mut note);
+        }
+        if !self.note.is_empty() || !self.bases.is_empty() {
             Record::<S::Actor>::Note(&self.note).write(&mut note);
             encode(&note, snapshot_len, COMPRESSED_FROM_BYTES, &mut frames)?;
+        }
+        if !self.bases.is_empty() {
+            snapshot_len = frames.len() as u64;
         }
         self.len = None;
         self.storage.replace(&frames)?;
@@ -345,6 +382,10 @@ impl<T: Storage> Log<T> {
         self.clear_buffers();
         Ok(())
     }
+}
+
+fn write_basis(id: ActorId, basis: &[u8], out: &mut Vec<u8>) {
+    Record::<ActorId>::Note(&[BASIS, &id.0.to_le_bytes(), basis].concat()).write(out);
 }
 
 fn encode(payload: &[u8], offset: u64, compressed_from_bytes: usize, out: &mut Vec<u8>) -> io::Result<()> {

@@ -1,17 +1,40 @@
 //! Migrations: edits that have one effect, however many replicas make them.
+//!
+//! Each *run* writes [units](crate::bytes::units), and [records] which edits it had seen. That [decides](rivals) between runs
+//! that differ. If all have [missed an edit](upkeep), the migration runs again on a [basis].
+
+mod basis;
+mod records;
+mod rerun;
+mod rivals;
+mod siblings;
+pub(crate) mod upkeep;
 
 use causal::{ActorBytes, ActorId, CausalContext, Dot, Hlc};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::bytes::units::Units;
+use crate::bytes::change::Changes;
+use crate::bytes::units::{Naming, Units};
 use crate::durable::defaults::draft;
+use crate::durable::migration::records::{
+    NOBODY, Numbers, Run, Table, UnitTags, edits_of, number_of_dot, unit_dots, unit_numbers, write_set,
+};
 use crate::durable::{Durable, Source, minter};
 use crate::kernel::renaming::{FIRST_DERIVED, Renaming, new_side};
 use crate::kernel::session::Session;
-use crate::{Delta, Edit, Error, State, Storage, StoreBytes};
+use crate::{Delta, Edit, Error, PathSegment, State, Storage, StoreBytes};
 
 /// The time of every migration: after the defaults, and before any edit.
 const TIME: Hlc = Hlc(1);
+
+fn id_of(name: &str) -> ActorId {
+    ActorId(xxh3_64(format!("migration {name}").as_bytes()))
+}
+
+/// Returns the dot that says that a migration has run.
+fn marker_of<A: ActorBytes + From<ActorId>>(id: ActorId) -> Dot<A> {
+    Dot::new(A::from(id), FIRST_DERIVED)
+}
 
 impl<A, S, T> Durable<S, T>
 where
@@ -20,16 +43,14 @@ where
     T: Storage,
 {
     /// Runs a migration, unless one with this name has changed the object, here or at another replica. Returns whether it has
-    /// changed anything now. Call it at each start. `change` gets the object as it is, and an edit of it.
+    /// changed anything now. Call it at each start, and after a sync. `change` gets the object before the migration, and an edit.
     ///
-    /// It does not run on an object that has only the defaults of this version of the app.
+    /// Replicas that run it concurrently have one effect: what they write equally at a place counts once, and of different
+    /// results that of the replica which had seen more stays. If the runs have missed an edit from before the migration, the
+    /// next call runs it again with that edit. Until then, [`Self::unmigrated`] lists it.
     ///
-    /// Replicas that run it concurrently have one effect: what they write equally at a place counts once. If they have read
-    /// different values, a register or a JSON value has both results as concurrent writes. Of two results in a text, list or
-    /// counter, the one with more elements stays, unless an edit has replaced the other. So keep the old field for as long as
-    /// replicas of the old version may edit it.
-    ///
-    /// A migration loses against a concurrent edit, and cannot be undone. It does not cover what an old version writes later:
+    /// It does not run on an object that has only the defaults of this version of the app. It loses against a concurrent edit
+    /// of its result, and cannot be undone. It does not cover what an old version writes after it has received the migration:
     /// to migrate each record when it arrives, put the record's key into the name.
     ///
     /// ```
@@ -66,6 +87,24 @@ where
         self.migrate_as(name, false, change)
     }
 
+    /// Returns the places of the edits that were made before their authors had a migration, and that it has missed. O(n) if
+    /// there are any. The empty path stands for edits that have no place, such as removals.
+    ///
+    /// A call of [`Self::migrate`] usually migrates them. It cannot if this replica no longer has the object from before the
+    /// migration, if its `change` fails on that, or if a new result would bring back what has been deleted from a migrated text or list.
+    #[must_use]
+    pub fn unmigrated(&self, name: &str) -> Vec<Vec<PathSegment>> {
+        let missed = self.migration(id_of(name)).missed();
+        if missed.is_empty() {
+            return Vec::new();
+        }
+        let dots = self.state().dots().dots().filter(|dot| missed.contains(&number_of_dot(dot))).collect();
+        let events = Changes::of(&**self, &[self.part(&dots), S::default()], false);
+        let mut paths: Vec<_> = events.into_iter().map(|event| event.path).collect();
+        paths.dedup();
+        if paths.is_empty() { vec![Vec::new()] } else { paths }
+    }
+
     /// Like [`Self::migrate`]. A newcomer has not seen the document yet, so its results lose against all others.
     pub(crate) fn migrate_as<E: From<Error<A>>>(
         &mut self,
@@ -73,72 +112,90 @@ where
         is_newcomer: bool,
         change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
+        let id = id_of(name);
+        if self.is_migrated(name) {
+            return self.migrate_again(id, change);
+        }
+        self.migrations.idle.insert(id);
         if self.state().context().is_empty() || self.has_only_own_defaults() {
             return Ok(false);
         }
-        let id = ActorId(xxh3_64(format!("migration {name}").as_bytes()));
-        let marker = Dot::new(A::from(id), FIRST_DERIVED);
-        if self.state().context().contains(&marker) {
-            // Another run may have arrived while the app was closed.
-            if !std::mem::replace(&mut self.has_looked_for_rivals, true) {
-                self.has_new_units = true;
-            }
-            self.remove_rivals()?;
+        let drafted = Self::draft_run(id, self.shown_state(), change)?;
+        if drafted.is_empty() {
             return Ok(false);
         }
-        let (base, mut session) = (&**self, Session::new(Box::new(minter::<S>(id, &State::new()))));
-        // Notes name dots, and would differ from replica to replica.
-        (session.at, session.derivation) = (TIME, None);
-        let (touched, done) = crate::kernel::replica::draft(base, &mut session, |root| change(base, root));
-        done?;
-        if session.context.is_empty() {
-            return Ok(false);
-        }
-        let delta = self.named((&touched, &session.context), id, marker, is_newcomer)?;
+        let seen = edits_of(self.state().context(), &self.history.version, &|_| true);
+        let mut run = Run { seen, is_newcomer, ..Run::default() };
+        let (delta, _) = self.named(id, self.shown_state(), &drafted, &mut run)?;
+        self.keep_basis(id);
         let wall_ms = self.wall_ms();
         self.commit(delta, Source::Edit, wall_ms)?;
         Ok(true)
     }
 
-    /// Returns the delta of a migration under the dots that every replica gives it.
-    fn named(
-        &self,
-        (touched, context): (&S, &CausalContext<A>),
-        id: ActorId,
-        marker: Dot<A>,
-        is_newcomer: bool,
-    ) -> Result<Delta<S>, Error<A>> {
-        let mut anchors = self.state().context().clone();
-        self.defaults.iter().for_each(|defaults| anchors.union(defaults.pending.context()));
-        let removed = self.part(&context.intersection(&anchors));
-        anchors.union(context);
-        let names = Units::names(touched, id.into(), anchors.clone(), is_newcomer);
-        let refusal =
-            || Error::Records("a migration cannot write to a store with a hand-written `DotStore`".to_owned());
-        let copy = touched.renamed(&Renaming::new(&names, None).with_anchors(anchors)).ok_or_else(refusal)?;
-        let mut dots = new_side(&names);
-        let written = copy.part(&dots);
-        dots.insert(marker);
-        draft(id, |root| {
-            root.erase(&removed)?;
-            root.paste(&written, &dots);
-            Ok(())
-        })
+    pub(crate) fn is_migrated(&self, name: &str) -> bool {
+        self.state().context().contains(&marker_of(id_of(name)))
     }
 
-    /// Removes what concurrent runs of a migration have written beside the result that stays. O(n) after one has arrived.
-    pub(crate) fn remove_rivals(&mut self) -> Result<(), Error<A>> {
-        if self.has_new_units {
-            let state = self.state();
-            let [losers, marks] = Units::losers(&**state, state.context());
-            let delta = draft(self.id, |root| {
-                root.paste(&S::default(), &marks);
-                root.erase(&state.part(&losers))
-            })?;
-            let wall_ms = if delta.is_empty() { 0 } else { self.wall_ms() };
-            self.commit(delta, Source::Repair, wall_ms)?;
-            self.has_new_units = false;
+    fn draft_run<E: From<Error<A>>>(
+        id: ActorId,
+        old: &S,
+        change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<Delta<S>, E> {
+        let mut session = Session::new(Box::new(minter::<S>(id, &State::new())));
+        session.at = TIME;
+        // Notes name dots, and would differ from replica to replica.
+        session.derivation = None;
+        let (touched, done) = crate::kernel::replica::draft(old, &mut session, |root| change(old, root));
+        done.map(|()| Delta::new(touched, session.context))
+    }
+
+    /// Returns the delta of a run under the dots that every replica gives it, and the units that it writes. Completes its record.
+    fn named(
+        &self,
+        id: ActorId,
+        old: &State<S>,
+        drafted: &Delta<S>,
+        run: &mut Run,
+    ) -> Result<(Delta<S>, Numbers), Error<A>> {
+        let removed = old.part(&drafted.context().intersection(old.context()));
+        let mut anchors = old.context().clone();
+        anchors.union(drafted.context());
+        let lost = unit_dots(&id.into(), &self.migration(id).lost);
+        let naming = Units::names(
+            drafted.touched(),
+            Naming::new(id.into(), anchors.clone(), lost.clone(), Units::input(&**old).tags, run.is_newcomer),
+        );
+        let refusal =
+            || Error::Records("a migration cannot write to a store with a hand-written `DotStore`".to_owned());
+        let copy =
+            drafted.touched().renamed(&Renaming::new(&naming.names, None).with_anchors(anchors)).ok_or_else(refusal)?;
+        let units = new_side(&naming.names);
+        let mut own_units = Numbers::new();
+        for (_, unit) in units.minus(&new_side(&naming.permanent)).runs() {
+            own_units.union(&unit_numbers(unit));
         }
-        Ok(())
+        run.units.union(&own_units);
+        let records = naming.tags.values().map(|tag| Dot::new(NOBODY, *tag)).collect();
+        run.describe_input(&old.dots(), &removed.dots(), records, &UnitTags::read(old.context()));
+
+        let mut dots: CausalContext<A> = units.minus(self.state().context());
+        let written = copy.part(&dots);
+        dots.insert(marker_of(id));
+        run.change = self.next_change();
+        run.write(id, &mut dots);
+        for (first, tag) in naming.tagged {
+            UnitTags::write(first, tag, &mut dots);
+        }
+        if !lost.is_empty() || run.units != own_units {
+            Table::Renamed.add(write_set(&run.units, &mut dots), &mut dots);
+        }
+        Table::Upkeep.add(self.next_change(), &mut dots);
+        let delta = draft(id, |root| {
+            root.erase(&removed)?;
+            root.paste(&written, &dots);
+            Ok::<(), Error<A>>(())
+        })?;
+        Ok((delta, own_units))
     }
 }

@@ -13,6 +13,7 @@ use std::{fmt, io};
 use causal::ActorId;
 use serde_json::Value;
 
+use crate::durable::migration::upkeep::BASIS_LIFETIME_MS;
 use crate::durable::mirror::Mirror;
 use crate::hub::content::Content;
 use crate::hub::device::link::Link;
@@ -261,9 +262,27 @@ impl<T: Storage, C: Content> Device<T, C> {
         name: &str,
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
     ) -> Result<bool, E> {
+        // A device that has never written may lack the right to.
+        if self.editable()?.is_migrated(name) && (self.count_own(self.version()) == 0 || self.has_only_initial_change())
+        {
+            return Ok(false);
+        }
         let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
         let is_newcomer = self.note.lives.is_empty() && self.version().actors().all(is_own);
         self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))
+    }
+
+    /// Returns the places of the edits that a migration has missed, as [`Durable::unmigrated`] does.
+    #[must_use]
+    pub fn unmigrated(&self, name: &str) -> Vec<Vec<crate::PathSegment>> {
+        self.durable.unmigrated(name)
+    }
+
+    /// Returns whether the next call of a migration that has run would run it again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn migrates_again(&self, name: &str) -> bool {
+        self.durable.migrates_again(name)
     }
 
     /// Returns a copy of the contents. That costs only the changes since the last one that was [returned](Self::return_mirror).
@@ -281,13 +300,15 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// that has not edited never writes.
     fn repair(&mut self, had_unsent: bool) -> Result<(), Error<ActorId>> {
         let may_repair = !self.note.is_deleted && !self.note.is_deleting && !self.has_only_initial_change();
-        if may_repair && (had_unsent || self.unsent() > 0) {
+        // A node cannot compare the runs of a migration, because it may lack the type.
+        let is_writer = may_repair && self.count_own(self.version()) > 0;
+        if (may_repair && (had_unsent || self.unsent() > 0)) || (is_writer && self.durable.settle_migrations()?) {
             return self.durable.repair();
         }
         self.durable.findings().finish();
         self.durable.trim_journal();
-        // A node cannot compare the runs of a migration, because it may lack the type.
-        if may_repair && self.count_own(self.version()) > 0 { self.durable.remove_rivals() } else { Ok(()) }
+        self.durable.drop_bases(BASIS_LIFETIME_MS);
+        Ok(())
     }
 
     /// Reverts the latest edit, as [`Durable::undo`] does.

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use causal::{ActorId, CausalContext, Run};
 
 use crate::bytes::defaults;
+use crate::bytes::units::migrated_runs;
 use crate::hub::content::Synced;
 use crate::hub::message::{Change, Version};
 use crate::kernel::rebase::Rebase;
+use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::Findings;
 use crate::kernel::runs::collect;
 use crate::kernel::twins::held;
@@ -102,6 +104,18 @@ impl<C: Synced> Ours<'_, C> {
         self.onto_from(&self.forks(&theirs, &version), theirs, version, actor)
     }
 
+    /// Returns whether these dots have their anchors in the node's state, and lie in no element that gets a new name.
+    fn fits(&self, dots: &Dots, theirs: &State<C>) -> bool {
+        let part = self.state.part(dots);
+        let others = self.state.context().minus(theirs.context()).minus(dots);
+        let rebase = Rebase::new(ActorId(0), &others, Dots::new());
+        let renamed = |renaming: Renaming<ActorId>| part.renamed(&renaming.with_anchors(self.state.context().clone()));
+        let mut merged = theirs.clone();
+        merged.take(&Delta::from_parts(part.clone(), dots.clone(), false));
+        let copy = renamed(rebase.renaming());
+        copy.is_some() && copy == renamed(Renaming::new(&[], None)) && merged.has_anchors_of(&part, &Dots::new())
+    }
+
     /// Like [`Self::onto`], given the first counter of each actor that differs.
     pub(super) fn onto_from(
         &self,
@@ -113,7 +127,13 @@ impl<C: Synced> Ours<'_, C> {
         let (context, mut findings) = (self.state.context(), Findings { is_due: true, ..Findings::default() });
         findings.observe_state(self.state, &theirs);
         // Default values keep their dots, which other devices use too.
-        let defaults = dots_from(context, &defaults::ACTOR, 1).minus(theirs.context());
+        let mut defaults = dots_from(context, &defaults::ACTOR, 1).minus(theirs.context());
+        // So do the results of migrations if they can, since a run loses by its dots.
+        let units =
+            collect(|visit| migrated_runs(context).for_each(|(actor, run)| visit(actor, run))).minus(theirs.context());
+        if !units.is_empty() && forks.is_empty() && self.fits(&units, &theirs) {
+            defaults.union(&units);
+        }
         theirs.take(&Delta::from_parts(self.state.part(&defaults), defaults.clone(), false));
         // The old dots count as removed, in case an upload of them is still under way.
         let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));

@@ -73,7 +73,7 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
 
     fn each_unit(&self, walk: &mut Units<ActorId>) {
         self.value.each_unit(walk);
-        walk.inside(TYPES_LABEL.as_bytes(), &self.types);
+        walk.permanent(TYPES_LABEL.as_bytes(), &self.types);
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {

@@ -14,6 +14,8 @@ use crate::kernel::runs::{collect, run_of};
 /// The least counter of a derived dot, and the least of a default value.
 pub(crate) const FIRST_DERIVED: u64 = 1 << 57;
 pub(crate) const FIRST_DEFAULT: u64 = 1 << 58;
+/// The least counter of what a migration writes. Edits and their copies lie below it.
+pub(crate) const FIRST_MIGRATED: u64 = FIRST_DERIVED + FIRST_DERIVED / 2;
 
 /// A key that every derived actor has, so that none is a real one even if its other keys cancel.
 const DERIVED_KEY: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -74,7 +76,21 @@ pub struct Renaming<A> {
     derivation: Option<(Derivation<A>, u64)>,
     /// The elements that can be anchors. Any other anchor has been compacted.
     pub(crate) anchors: CausalContext<A>,
+    pub(crate) nodes: NodeIds,
+    /// The aliases that the copies of nodes get.
+    pub(crate) aliases: Vec<Alias<A>>,
 }
+
+/// The record that a node of a tree has given way to another, and the first of its two dots.
+#[derive(Clone, Debug)]
+pub(crate) struct Alias<A> {
+    pub(crate) node: u64,
+    pub(crate) twin: u64,
+    pub(crate) first: Dot<A>,
+}
+
+/// The new ids of nodes of trees.
+pub(crate) type NodeIds = BTreeMap<u64, u64>;
 
 impl<A> std::fmt::Debug for Renaming<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -85,7 +101,7 @@ impl<A> std::fmt::Debug for Renaming<A> {
 impl<A: Actor> Renaming<A> {
     pub(crate) fn new(pairs: &[(Dot<A>, u64, Dot<A>)], derivation: Option<(Derivation<A>, u64)>) -> Self {
         let listed = crate::btree::collect(pairs.iter().map(|(old, len, new)| (old.clone(), (*len, new.clone()))));
-        Self { listed, derivation, anchors: CausalContext::new() }
+        Self { listed, derivation, anchors: CausalContext::new(), nodes: NodeIds::new(), aliases: Vec::new() }
     }
 
     /// Returns whether it makes copies at another place, and does not only give dots their names.
@@ -96,6 +112,10 @@ impl<A: Actor> Renaming<A> {
 
     pub(crate) fn with_anchors(self, anchors: CausalContext<A>) -> Self {
         Self { anchors, ..self }
+    }
+
+    pub(crate) fn with_nodes(self, nodes: NodeIds) -> Self {
+        Self { nodes, ..self }
     }
 
     /// Returns the new name of a listed dot, and the number of dots from it on that continue that name.

@@ -139,6 +139,12 @@ impl<A: Actor> Findings<A> {
         state.observe(delta.touched(), &merge, self);
     }
 
+    /// Makes the next repair remove the copies that moves have made of these dots.
+    pub(crate) fn remove_copies_of(&mut self, dots: &CausalContext<A>) {
+        self.removed.union(dots);
+        self.is_due |= !dots.is_empty();
+    }
+
     /// Forgets all that only a repair needs.
     pub(crate) fn finish(&mut self) {
         if self.is_due {

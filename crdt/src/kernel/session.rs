@@ -56,6 +56,8 @@ pub(crate) struct Session<A: Actor> {
     /// Whether a removal leaves no record of counters' totals, because they go on at another place.
     pub(crate) is_erasing: bool,
     pub(crate) derivation: Option<Derivation<A>>,
+    /// For default values: the ids of new nodes, by the counters of their insertions.
+    pub(crate) node_ids: crate::kernel::renaming::NodeIds,
     /// During an undo: the replica's journal.
     pub(crate) journal: Journal<A>,
     /// The lists that this edit has searched, by the address in memory of their previous contents.
@@ -80,6 +82,7 @@ impl<A: Actor> Session<A> {
     {
         Self {
             is_erasing: false,
+            node_ids: Default::default(),
             journal: Journal::default(),
             derivation: Derivation::of_actor_type(),
             #[cfg(feature = "json")]

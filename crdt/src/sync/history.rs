@@ -71,7 +71,6 @@ impl<A: Actor> Version<A> {
     }
 
     /// Returns the entries of the actors that `is_wanted` selects.
-    #[cfg(feature = "hub")]
     pub(crate) fn only(&self, is_wanted: impl Fn(&A) -> bool) -> Self {
         let wanted = self.0.iter().filter(|(actor, _)| is_wanted(actor));
         Self(crate::btree::collect(wanted.map(|(actor, head)| (actor.clone(), *head))))

@@ -3,9 +3,11 @@
 //! The state is a flat map of [nodes](node), each of which names its parent. The shape that readers see is derived from it
 //! by the [index], so a replica without the type can merge a tree like any other map.
 
+mod aliases;
 mod bytes;
 pub(crate) mod conflicts;
 mod cycles;
+mod defaults;
 mod draft;
 mod edit;
 pub(crate) mod events;
@@ -142,24 +144,25 @@ impl<S: DotStore> Tree<S> {
     /// Returns whether a node is in the tree. O(log n).
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
-        self.index().shows(node)
+        self.index().shows(self.canonical(node))
     }
 
     /// Returns the value of a node. O(log n).
     #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&S> {
-        self.nodes.get(&node).filter(|_| self.contains(node)).map(|node| &node.value)
+        self.nodes.get(&self.canonical(node)).filter(|_| self.contains(node)).map(|node| &node.value)
     }
 
     /// Returns the parent of a node, or `None` if the node is at the top level or missing. O(log n).
     #[must_use]
     pub fn parent(&self, node: NodeId) -> Option<NodeId> {
-        self.index().parent(node).filter(|_| self.contains(node))
+        self.index().parent(self.canonical(node)).filter(|_| self.contains(node))
     }
 
     /// Returns the children of a node in order, or the top level for `None`. A missing node has none. O(log n).
     #[must_use]
     pub fn children(&self, parent: Option<NodeId>) -> &[NodeId] {
+        let parent = parent.map(|parent| self.canonical(parent));
         if parent.is_none_or(|parent| self.contains(parent)) { self.index().children(parent) } else { &[] }
     }
 

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 mod author;
-mod devices;
+pub(crate) mod devices;
 mod run;
 mod specification;
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod defaults;
 mod events;
 mod properties;
 mod specification;
@@ -273,16 +274,4 @@ fn deep_tree_is_read_without_recursion() {
     let root = replica.children(None)[0];
     let _ = replica.edit(|tree| tree.remove(root)).unwrap();
     assert!(replica.is_empty() && replica.conflicts().is_empty());
-}
-
-#[test]
-fn undo_of_a_removal_that_was_purged_reverts_nothing_else() {
-    let [mut a, mut b] = [(); 2].map(|()| Peer::in_memory());
-    let [removed, kept] = [(); 2].map(|()| a.edit(|tree| tree.push(None)).unwrap());
-    a.edit(|tree| tree.remove(removed)).unwrap();
-    sync(&mut a, &mut b).unwrap();
-    b.edit(|tree| tree.purge()).unwrap();
-    sync(&mut a, &mut b).unwrap();
-    assert_eq!((a.undo(), a.contains(kept)), (Ok(false), true));
-    assert_eq!((a.undo(), a.contains(kept)), (Ok(true), false));
 }

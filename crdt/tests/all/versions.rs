@@ -4,6 +4,7 @@
 //! with old versions among the replicas and once with the newest everywhere, and the two are compared.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
+mod late_edits;
 mod migrations;
 mod ordinary_types;
 

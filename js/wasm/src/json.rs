@@ -90,16 +90,21 @@ impl Contents for JsonContents {
             "ignoresDefaults" => return Ok(device.ignores_defaults().into()),
             "storeDefaults" => return Ok(device.store_defaults()?.into()),
             "create" => device.create(|root| edit(argument, root))?,
-            "isMigrated" => {
-                let mut is_migrated = true;
-                // It also counts as done on a document without edits.
-                device.migrate(text(argument)?, |_, _| {
-                    is_migrated = false;
-                    Ok::<(), Box<dyn Error>>(())
-                })?;
-                return Ok(is_migrated.into());
+            "valueToMigrate" => {
+                // A change that fails leaves the migration due.
+                let outcome = device.migrate::<Box<dyn Error>>(text(argument)?, |old, _| {
+                    blobs.push(old.to_string().into_bytes());
+                    Err("it is due".into())
+                });
+                if blobs.is_empty() {
+                    outcome?;
+                }
             }
             "migrate" => return Ok(device.migrate(text(&argument[0])?, |_, root| edit(&argument[1], root))?.into()),
+            "migratesAgain" => return Ok(device.migrates_again(text(argument)?).into()),
+            "unmigrated" => {
+                return Ok(device.unmigrated(text(argument)?).iter().map(|path| path_value(path)).collect());
+            }
             "subscribe" => self.changes = Some(device.subscribe()),
             other => return Err(format!("there is no operation {other}").into()),
         }

@@ -148,6 +148,15 @@ impl<'j, A: Actor> Search<'j, A> {
             return;
         }
         let mut listed = place.listed_values();
+        // What only migrations have written to a removed element is no question, even if they differ.
+        if is_removed
+            && listed.is_empty()
+            && !place.has_atoms()
+            && place.latest() == super::MIGRATED
+            && !place.has_edits()
+        {
+            return;
+        }
         let mut values: Vec<Value> = listed.iter().map(|it| it.value.clone()).collect();
         if is_removed {
             let edits = place.edits_among(&place.dots());

@@ -272,6 +272,26 @@ impl<A: Actor> Json<A> {
         (Some(rivals), true)
     }
 
+    /// Returns the dots of each value that was written at this place, starting with the one that shows. An object has only
+    /// its atom, since concurrent ones share their members.
+    pub(super) fn dots_of_siblings(&self) -> Vec<CausalContext<A>> {
+        let atoms = &self.fields.atoms;
+        let rivals = [self.views.as_ref().and_then(|it| it.array.as_ref()), self.text_view().map(|it| &it.rivals)];
+        let mut siblings = Vec::new();
+        for (dot, atom) in atoms.iter().filter(|(_, atom)| atom.at != INITIAL) {
+            let encloses = matches!(atom.value, Atom::Array | Atom::Text);
+            let all = if encloses { creations(atoms, &atom.value) } else { Vec::new() };
+            let dots = match all.iter().find(|it| it.first_atom == *dot) {
+                Some(creation) => creation.dots().with(creation.last_atom.clone()),
+                None if all.iter().any(|it| it.last_atom == *dot) => continue,
+                None => CausalContext::new(),
+            };
+            let shows = self.kind() == Some(&atom.value) && !rivals.iter().flatten().any(|it| it.is_losers_atom(dot));
+            siblings.insert(if shows { 0 } else { siblings.len() }, dots.with(dot.clone()));
+        }
+        siblings
+    }
+
     /// Returns the values of the losing creations of a kind.
     pub(super) fn losing_values(&self, kind: &Atom) -> Vec<Value> {
         let (list, text) = (self.fields.array.or_empty(), self.fields.text.or_empty());

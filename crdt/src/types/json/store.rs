@@ -4,7 +4,7 @@ use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, DoubleSpentDot,
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::defaults::Defaults;
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
 use crate::kernel::runs::{VisitRun, run_of};
@@ -494,15 +494,22 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
         self.visit_defaults(stored, walk);
     }
 
+    fn record_id(&self) -> Option<u64> {
+        self.id().map(|id| xxhash_rust::xxh3::xxh3_64(id.to_string().as_bytes()))
+    }
+
     /// An array or a text is one unit with the atoms that enclose it.
     fn each_unit(&self, walk: &mut Units<A>) {
         if walk.prepares_events() {
             return;
         }
+        if walk.lists_input() && self.has_rivals() {
+            walk.siblings(self.dots_of_siblings());
+        }
         let fields = self.fields.peek();
         let mut atoms = fields.atoms.iter();
         if atoms.any(|(dot, atom)| matches!(atom.value, Atom::Array | Atom::Text) && walk.is_drafted(dot)) {
-            walk.concurrent(self);
+            walk.whole(Shown::AsSiblings, self);
         } else {
             fields.each_unit(walk);
         }

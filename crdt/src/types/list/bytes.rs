@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use causal::{ActorBytes, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes, PathSegment};
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::bytes::{put_varint, read_record, unload_whole};
 use crate::kernel::twins::held;
 use crate::types::list::{Item, ItemId, List, Slot};
@@ -116,9 +116,25 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
 
     /// New elements are one unit with the slots, which name them.
     fn each_unit(&self, walk: &mut Units<A>) {
+        if walk.lists_input() {
+            for (id, item) in self.items.entries().iter() {
+                if item.present.is_empty() {
+                    if super::conflicts::has_edit(&item.value) {
+                        walk.hidden(&item.value.dots());
+                    }
+                    continue;
+                }
+                let label = crate::bytes::item::key_bytes(id);
+                if let Some(record) = item.value.record_id() {
+                    walk.record(&label, record);
+                }
+                walk.inside(&label, item);
+            }
+            return;
+        }
         let mut dots = held(&self.slots);
         self.items.all().filter(|(id, _)| walk.is_drafted(&id.0)).for_each(|(_, item)| dots.union(&held(&*item)));
-        walk.exclusive(self, &dots);
+        walk.place(Shown::SideBySide, self, &dots);
         self.items.each_unit(walk);
     }
 

@@ -2,7 +2,7 @@
 
 use causal::{Actor, Dot};
 
-use crate::kernel::renaming::{FIRST_DEFAULT, from_counter};
+use crate::kernel::renaming::{FIRST_MIGRATED, from_counter};
 use crate::types::list::{ItemId, List};
 use crate::{DotSet, DotStore, Edit, Error};
 
@@ -10,9 +10,9 @@ use crate::{DotSet, DotStore, Edit, Error};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovedElement<A>(Dot<A>);
 
-/// Returns whether a value shows more than defaults.
+/// Returns whether a value shows more than defaults and the results of migrations.
 pub(crate) fn has_edit<S: DotStore>(value: &S) -> bool {
-    value.shows() && !from_counter(&value.dots(), FIRST_DEFAULT).covers(&value.dots())
+    value.shows() && !from_counter(&value.dots(), FIRST_MIGRATED).covers(&value.dots())
 }
 
 impl<A: Actor, S: DotStore<Actor = A>> List<S> {

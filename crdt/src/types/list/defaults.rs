@@ -57,7 +57,10 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
             walk.name((element.id.0.clone(), element.name.clone()), element.twin.clone(), is_wanted(element), is_taken);
             // The new defaults in a twin would need its dot in their place.
             walk.under(&element.identity.to_le_bytes(), is_closed || is_taken, |walk| {
+                // A tree in an element is part of its identity, and so keeps the ids of its first draft.
+                let node_ids = walk.node_ids.clone();
                 element.value.each_default(items.map(|item| item.map(|it| &it.value)), walk);
+                walk.node_ids = node_ids;
             });
             items[0].filter(|_| element.twin.is_some()).into_iter().for_each(|item: &Item<S>| walk.follow(&held(item)));
         }

@@ -4,7 +4,7 @@ use causal::{ActorBytes, CausalContext, DecodeError, DotFun, Reader, Reason};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::item::key_bytes;
-use crate::bytes::units::Units;
+use crate::bytes::units::{Shown, Units};
 use crate::bytes::{read_record, unload_whole};
 use crate::kernel::twins::held;
 use crate::types::tree::Tree;
@@ -149,8 +149,12 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for Tree<S> {
                 dots.union(&held(node));
             }
         }
-        walk.exclusive(self, &dots);
+        walk.place(Shown::SideBySide, self, &dots);
         self.nodes.iter().for_each(|(id, node)| walk.inside(&key_bytes(id), &node.value));
+    }
+
+    fn each_default(&self, stored: [Option<&Self>; 2], walk: &mut crate::internal::Defaults<'_, A>) {
+        self.visit_defaults(stored, walk);
     }
 
     fn carry(&self, to: &mut Changes) {

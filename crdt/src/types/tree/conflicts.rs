@@ -1,6 +1,6 @@
 //! The edits of a tree that do not show.
 
-use causal::CausalContext;
+use causal::{CausalContext, Hlc};
 
 use crate::DotStore;
 use crate::types::tree::Tree;
@@ -62,7 +62,9 @@ impl<S: DotStore> Tree<S> {
     ) -> Vec<TreeConflict<S>> {
         let Some(location) = self.index().location(id) else { return Vec::new() };
         let skipped = self.index().skipped.get(&id).map_or(&[][..], Vec::as_slice);
-        let unseen = node.placements.iter().filter(|(dot, _)| !seen.contains(dot)).map(|(_, it)| &it.to);
+        // The placement of a default has no time, and is no edit.
+        let unseen =
+            node.placements.iter().filter(|(dot, it)| !seen.contains(dot) && it.at > Hlc(0)).map(|(_, it)| &it.to);
         let conflict = |to: &Location| {
             let mut vetoes = node.vetoes.iter().map(|(_, veto)| veto).filter(|veto| veto.tag == to.tag);
             let is_cycle = skipped.contains(&to.tag) || vetoes.clone().next().is_some();

@@ -14,16 +14,19 @@ use crate::{DotStore, Edit, Error};
 impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// Returns whether a node is in the tree, including this edit's changes.
     pub fn contains(&mut self, node: NodeId) -> bool {
+        let node = self.canonical(node);
         self.shape().location(node).is_some()
     }
 
     /// Like [`Tree::parent`], including this edit's changes.
     pub fn parent(&mut self, node: NodeId) -> Option<NodeId> {
+        let node = self.canonical(node);
         self.shape().location(node)?.parent
     }
 
     /// Like [`Tree::children`], including this edit's changes.
     pub fn children(&mut self, parent: Option<NodeId>) -> Vec<NodeId> {
+        let parent = parent.map(|parent| self.canonical(parent));
         self.shape().children(parent).to_vec()
     }
 
@@ -32,6 +35,7 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// # Errors
     /// [`Error::Stale`] if the node is not in the tree.
     pub fn at(&mut self, node: NodeId) -> Result<Edit<'_, S>, Error<A>> {
+        let node = self.canonical(node);
         self.shape().location(node).ok_or(Error::Stale)?;
         Ok(self.node(node).into_field(|node| &node.value, |node| &mut node.value))
     }
@@ -42,10 +46,13 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// [`Error::OutOfRange`]; [`Error::Stale`] if the parent is not in the tree, or if the edit uses a token and the object has
     /// changed; [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn insert(&mut self, parent: Option<NodeId>, index: usize) -> Result<NodeId, Error<A>> {
+        let parent = parent.map(|parent| self.canonical(parent));
         let position = self.position_at(parent, index, None)?;
         let at = self.now();
         let dot = self.session.mint()?;
-        let id = NodeId(write_hash(&dot, at, parent, &position));
+        let id =
+            self.session.node_ids.get(&dot.counter).copied().unwrap_or_else(|| write_hash(&dot, at, parent, &position));
+        let id = NodeId(id);
         let to = Location { tag: INSERTION, since: at, parent, position };
         self.node(id).delta.placements.insert(dot, Placement { at, to: to.clone(), fallbacks: Vec::new() });
         self.shape().place(id, to, index);
@@ -57,6 +64,7 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// # Errors
     /// Those of [`Self::insert`].
     pub fn push(&mut self, parent: Option<NodeId>) -> Result<NodeId, Error<A>> {
+        let parent = parent.map(|parent| self.canonical(parent));
         let end = self.shape().children(parent).len();
         self.insert(parent, end)
     }
@@ -68,6 +76,8 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// [`Error::TooDeep`] if `parent` is the node or lies below it; [`Error::Stale`] if the node is not in the tree; those of
     /// [`Self::insert`].
     pub fn move_to(&mut self, node: NodeId, parent: Option<NodeId>, index: usize) -> Result<(), Error<A>> {
+        let node = self.canonical(node);
+        let parent = parent.map(|parent| self.canonical(parent));
         let from = self.shape().location(node).cloned().ok_or(Error::Stale)?;
         if self.shape().is_within(parent, node) {
             return Err(Error::TooDeep);
@@ -90,6 +100,7 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// [`Error::Stale`] if the node is not in the tree, or if the edit uses a token and the object has changed;
     /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn remove(&mut self, node: NodeId) -> Result<(), Error<A>> {
+        let node = self.canonical(node);
         self.session.check_indexes()?;
         self.shape().location(node).ok_or(Error::Stale)?;
         let subtree = self.shape().subtree(node);

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use causal::{ActorBytes, DecodeError, Dot, Hlc, Reader};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::kernel::renaming::Renaming;
 use crate::{ItemBytes, KeyBytes, PathSegment};
 
 /// The identity of a node of a [`Tree`](crate::Tree). It is equal at all replicas and never changes.
@@ -26,6 +27,12 @@ pub(super) fn write_hash<A: ActorBytes>(dot: &Dot<A>, at: Hlc, parent: Option<No
     parent.write_key(&mut bytes);
     position.iter().for_each(|digit| digit.write_key(&mut bytes));
     xxh3_64(&bytes)
+}
+
+impl NodeId {
+    pub(super) fn renamed<A>(self, renaming: &Renaming<A>) -> Self {
+        renaming.nodes.get(&self.0).map_or(self, |new| Self(*new))
+    }
 }
 
 impl fmt::Display for NodeId {

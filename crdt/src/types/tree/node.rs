@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
-use causal::{Actor, CausalContext, DotFun, Hlc};
+use causal::{Actor, CausalContext, Dot, DotFun, Hlc};
 
+use crate::kernel::renaming::Renaming;
 use crate::types::tree::id::NodeId;
 use crate::{DotStore, Edit, Payload, dot_store};
 
@@ -64,10 +65,23 @@ impl<A> Payload<A> for Placement {
     fn stamp(&self) -> Hlc {
         self.at
     }
+
+    fn renamed(&self, _: &Dot<A>, renaming: &Renaming<A>) -> Self {
+        let mut copy = self.clone();
+        for location in copy.fallbacks.iter_mut().chain([&mut copy.to]) {
+            location.parent = location.parent.map(|parent| parent.renamed(renaming));
+        }
+        copy
+    }
 }
 
 impl<A> Payload<A> for Veto {}
-impl<A: Actor> Payload<A> for Removal<A> {}
+
+impl<A: Actor> Payload<A> for Removal<A> {
+    fn renamed(&self, _: &Dot<A>, renaming: &Renaming<A>) -> Self {
+        Self { is_dismissal: self.is_dismissal, seen: renaming.dots(&self.seen) }
+    }
+}
 
 impl<S: DotStore> Default for Node<S> {
     fn default() -> Self {

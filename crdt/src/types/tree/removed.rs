@@ -9,6 +9,7 @@ use std::rc::Rc;
 use causal::CausalContext;
 
 use crate::DotStore;
+use crate::kernel::renaming::{FIRST_DEFAULT, from_counter};
 use crate::types::tree::Tree;
 use crate::types::tree::conflicts::{TreeConflict, TreeConflictKind};
 use crate::types::tree::id::NodeId;
@@ -38,6 +39,13 @@ impl<S: DotStore> Tree<S> {
         roots.into_iter().map(|root| self.hidden_subtree(root, &children)).collect()
     }
 
+    /// Returns the hidden subtrees that no reader needs.
+    pub(super) fn disposable_subtrees(&self) -> Vec<HiddenSubtree<S>> {
+        let mut subtrees = self.hidden_subtrees();
+        subtrees.retain(|it| it.conflicts.is_empty() && !self.is_alias(it.nodes[0]));
+        subtrees
+    }
+
     fn hidden_subtree(&self, root: NodeId, children: &Children) -> HiddenSubtree<S> {
         let mut nodes = Vec::new();
         let mut conflicts: Vec<TreeConflict<S>> = Vec::new();
@@ -47,6 +55,11 @@ impl<S: DotStore> Tree<S> {
             let Some(node) = self.nodes.get(&id) else { continue };
             nodes.push(id);
             node.removals.iter().for_each(|(_, removal)| Rc::make_mut(&mut seen).union(&removal.seen));
+            // Another version of the app may have added defaults, which are no edits.
+            let defaults = from_counter(&node.dots(), FIRST_DEFAULT);
+            if !seen.covers(&defaults) {
+                Rc::make_mut(&mut seen).union(&defaults);
+            }
             let mut is_new = !node.placements.is_empty() && node.removals.is_empty();
             node.each_dot(&mut |dot| is_new &= !seen.contains(dot));
             let mut arrival = arrival.filter(|_| is_new);

@@ -58,10 +58,10 @@ impl<A: ActorBytes, S: DotStore<Actor = A>> Edit<'_, Tree<S>> {
     /// [`Error::Stale`] if the edit uses a token and the object has changed; those of [`Self::clear`].
     pub fn purge(&mut self) -> Result<(), Error<A>> {
         self.session.check_indexes()?;
-        let subtrees = self.current().hidden_subtrees();
+        let subtrees = self.current().disposable_subtrees();
         self.or_fail_all(|edit| {
             edit.veto_skipped()?;
-            let mut ids = subtrees.iter().filter(|it| it.conflicts.is_empty()).flat_map(|it| &it.nodes);
+            let mut ids = subtrees.iter().flat_map(|it| &it.nodes);
             ids.try_for_each(|id| edit.node(*id).clear())?;
             edit.redraft();
             Ok(())

@@ -9,6 +9,7 @@ use crate::kernel::store::Removal;
 use crate::kernel::twins::held;
 use crate::kernel::undo::Renames;
 use crate::types::tree::Tree;
+use crate::types::tree::id::NodeId;
 use crate::types::tree::node::Node;
 use crate::{DotStore, Edit, Error};
 
@@ -45,7 +46,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
         if !self.index().skipped.is_empty() {
             return;
         }
-        for subtree in self.hidden_subtrees().iter().filter(|it| it.conflicts.is_empty()) {
+        for subtree in self.disposable_subtrees() {
             let nodes: Vec<&Node<S>> = subtree.nodes.iter().filter_map(|id| self.nodes.get(id)).collect();
             // Only the dot of a removal proves that no replica still edits the value.
             let is_given_up = nodes.first().is_some_and(|root| !root.removals.is_empty() || root.value.is_bottom());
@@ -70,12 +71,16 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for Tree<S> {
         Self::of(self.nodes.part(dots))
     }
 
-    /// Only default values are copied, and they have no removals whose dots would need new names.
     fn renamed(&self, renaming: &Renaming<A>) -> Option<Self> {
-        self.nodes
-            .iter()
-            .all(|(_, node)| node.removals.is_empty())
-            .then(|| self.nodes.renamed(renaming).map(Self::of))?
+        let copy = |(id, node): (&NodeId, &Node<S>)| {
+            let mut copy = node.renamed(renaming)?;
+            for alias in renaming.aliases.iter().filter(|alias| alias.node == id.0) {
+                copy.add_alias(&alias.first, NodeId(alias.twin));
+            }
+            Some((id.renamed(renaming), copy))
+        };
+        let copies = self.nodes.iter().filter(|(_, node)| !node.is_bottom()).map(copy);
+        copies.collect::<Option<_>>().map(Self::of)
     }
 
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {

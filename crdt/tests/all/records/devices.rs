@@ -1,4 +1,4 @@
-//! Two real replicas of a board, as peers or as the devices of a hub.
+//! Real replicas of a board, as peers or as the devices of a hub.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,8 @@ use crdt::{Memory, Options};
 
 use crate::hub::Node;
 
-pub(super) type Change<'c> = &'c dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
+pub(crate) type Change<'c> = &'c dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
+type Migration<'c> = &'c dyn Fn(&Json, &mut Edit<'_, Json>) -> Result<(), EditError>;
 
 enum Replica {
     Peer(Box<Durable<Json, Memory>>),
@@ -26,9 +27,9 @@ macro_rules! either {
     };
 }
 
-pub(super) struct Devices {
+pub(crate) struct Devices {
     replicas: Vec<Replica>,
-    storages: [Memory; 2],
+    storages: Vec<Memory>,
     node: Option<Node>,
     time_ms: Arc<AtomicU64>,
     random: fastrand::Rng,
@@ -36,18 +37,18 @@ pub(super) struct Devices {
 
 impl Devices {
     /// The seed chooses the actors, and whether there is a hub.
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, count: usize) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut node = Node::default();
         node.author = Author::resume(ActorId(random.u64(..)), &node.hub);
         let mut devices = Self {
             replicas: Vec::new(),
-            storages: Default::default(),
+            storages: (0..count).map(|_| Memory::default()).collect(),
             node: if seed % 2 == 1 { Some(node) } else { None },
             time_ms: Arc::new(1_800_000_000_000.into()),
             random,
         };
-        devices.replicas = vec![devices.open(0), devices.open(1)];
+        devices.replicas = (0..count).map(|who| devices.open(who)).collect();
         devices
     }
 
@@ -68,33 +69,33 @@ impl Devices {
         )
     }
 
-    pub(super) fn restart(&mut self, who: usize) {
+    pub(crate) fn restart(&mut self, who: usize) {
         self.replicas[who] = self.open(who);
     }
 
-    pub(super) fn json(&self, who: usize) -> &Json {
+    pub(crate) fn json(&self, who: usize) -> &Json {
         either!(&self.replicas[who], it => it)
     }
 
-    pub(super) fn edit(&mut self, who: usize, change: Change<'_>) {
+    pub(crate) fn edit(&mut self, who: usize, change: Change<'_>) {
         either!(&mut self.replicas[who], it => it.edit(change).unwrap());
     }
 
-    pub(super) fn migrate(&mut self, who: usize, change: Change<'_>) -> bool {
-        either!(&mut self.replicas[who], it => it.migrate("priority", |_, root| change(root).map_err(DeviceError::from)).unwrap())
+    pub(crate) fn migrate(&mut self, who: usize, name: &str, change: Migration<'_>) -> bool {
+        either!(&mut self.replicas[who], it => it.migrate(name, |old, root| change(old, root).map_err(DeviceError::from)).unwrap())
     }
 
-    pub(super) fn undo(&mut self, who: usize) -> bool {
+    pub(crate) fn undo(&mut self, who: usize) -> bool {
         either!(&mut self.replicas[who], it => it.undo().unwrap())
     }
 
-    pub(super) fn redo(&mut self, who: usize) -> bool {
+    pub(crate) fn redo(&mut self, who: usize) -> bool {
         either!(&mut self.replicas[who], it => it.redo().unwrap())
     }
 
-    pub(super) fn sync(&mut self) {
+    pub(crate) fn sync(&mut self, pair: [usize; 2]) {
         let first = self.random.usize(..2);
-        match (self.replicas.get_disjoint_mut([first, 1 - first]).unwrap(), &mut self.node) {
+        match (self.replicas.get_disjoint_mut([pair[first], pair[1 - first]]).unwrap(), &mut self.node) {
             ([Replica::Peer(one), Replica::Peer(other)], _) => sync(&mut **one, &mut **other).unwrap(),
             ([Replica::Device(one), Replica::Device(other)], Some(node)) => {
                 node.sync(one);

@@ -71,7 +71,7 @@ impl Run {
         let author = Author::default();
         let authors = [author.clone(), author];
         let mut run = Self {
-            devices: Devices::new(seed),
+            devices: Devices::new(seed, 2),
             authors,
             positions: Order::default(),
             letters: Order::default(),
@@ -121,24 +121,30 @@ impl Run {
     }
 
     fn sync(&mut self) {
-        self.devices.sync();
+        self.devices.sync([0, 1]);
         let [one, other] = &mut self.authors;
         one.board.writes.append(&mut other.board.writes);
         one.report_all();
         other.board = one.board.clone();
     }
 
+    /// It writes to the records that it is shown. `versions/late_edits.rs` checks which those are.
     fn migrate(&mut self, who: usize) {
-        let mut records = self.authors[who].board.records();
-        records.retain(|record| self.authors[who].board.shows(*record));
-        let paths: Vec<_> = records.iter().filter_map(|record| self.path(who, *record)).collect();
-        let change = |root: &mut Edit<'_, Json>| {
-            paths.iter().try_for_each(|path| root.at(path, |record| record.key("priority").set("low")))
-        };
-        if self.devices.migrate(who, &change) {
-            for record in records {
-                self.authors[who].write(record, Op::Migrate, Vec::new());
+        let records = std::cell::RefCell::new(Vec::new());
+        self.devices.migrate(who, "priority", &|old, root| {
+            let mut arrays = Vec::from(COLUMNS.map(|column| vec![name(column)]));
+            while let Some(array) = arrays.pop() {
+                for (index, record) in old.at(&array).unwrap().to_value().as_array().unwrap().iter().enumerate() {
+                    let path = [array.clone(), vec![PathSegment::Index(index)]].concat();
+                    root.at(&path, |record| record.key("priority").set("low"))?;
+                    records.borrow_mut().push(id_of(record));
+                    arrays.push([path, vec![name("items")]].concat());
+                }
             }
+            Ok(())
+        });
+        for record in records.into_inner() {
+            self.authors[who].write(record, Op::Migrate, Vec::new());
         }
     }
 

@@ -119,7 +119,7 @@ fn of_runs_that_have_read_different_values_one_stays_whole_with_the_edits_after_
 }
 
 #[test]
-fn migration_of_json_counts_once_and_different_results_are_a_conflict() {
+fn migration_of_json_counts_once_and_the_run_that_has_seen_more_wins() {
     let wrap = |old: &Json, root: &mut Edit<'_, Json>| {
         root.key("tags").set(json!([old.to_value()["tag"]]))?;
         root.key("visits").add(10)
@@ -132,8 +132,7 @@ fn migration_of_json_counts_once_and_different_results_are_a_conflict() {
         assert!(a.migrate("tags", wrap).unwrap() && b.migrate("tags", wrap).unwrap());
         sync(&mut a, &mut b).unwrap();
         let value = a.to_value();
-        assert_eq!((value["tags"].as_array().unwrap().len(), &value["visits"]), (1, &json!(10)), "{value}");
-        assert_eq!(a.all_conflicts().len(), usize::from(other_tag != "red"), "{:?}", a.all_conflicts());
+        assert_eq!((value, a.all_conflicts()), (json!({"tag": other_tag, "tags": [other_tag], "visits": 10}), vec![]));
     }
 }
 
@@ -174,4 +173,37 @@ fn late_run_on_older_values_does_not_bring_back_a_result_that_an_edit_has_replac
     a.edit(|trip| trip.heading().clear().and(trip.heading().push("Braga"))).unwrap();
     sync(&mut a, &mut b).unwrap();
     assert_eq!([a.heading.to_string(), b.heading.to_string()], ["Braga", "Braga"]);
+}
+
+#[test]
+fn missed_edit_does_not_bring_back_a_text_that_was_cleared() {
+    let [mut a, mut b] = [(); 2].map(|()| Durable::<Trip, _>::in_memory());
+    a.edit(begin).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    b.edit(|trip| trip.title().set("To Faro")).unwrap();
+    a.migrate("heading", upgrade).unwrap();
+    a.edit(|trip| trip.heading().clear()).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    assert_eq!((a.migrate("heading", upgrade), a.heading.len()), (Ok(false), 0));
+    assert_eq!(a.unmigrated("heading"), [[PathSegment::Name("title".into())]]);
+}
+
+#[test]
+fn device_that_has_only_read_leaves_a_missed_edit_to_the_writers() {
+    let migrate = |device: &mut Device<Memory, Typed<Trip>>| {
+        device.migrate::<crdt::hub::DeviceError>("heading", |old, trip| Ok(upgrade(old, trip)?)).unwrap()
+    };
+    let (mut random, mut node) = (Rng::with_seed(1), Node::default());
+    let [mut stale, mut writer, mut reader] = [(); 3].map(|()| device(&Memory::default(), &mut random));
+    stale.edit(begin).unwrap();
+    node.sync(&mut stale);
+    node.sync(&mut writer);
+    writer.edit(|trip| trip.title().set("To Faro")).unwrap();
+    node.sync(&mut writer);
+    node.sync(&mut reader);
+    migrate(&mut stale);
+    node.sync(&mut stale);
+    node.sync(&mut reader);
+    assert_eq!((migrate(&mut reader), reader.unsent()), (false, 0));
+    assert_eq!((migrate(&mut stale), stale.heading.to_string().as_str()), (true, "To Faro"));
 }

@@ -21,6 +21,9 @@ impl<T: Storage, C: Content> Device<T, C> {
             self.handle_problem(problem, &mut link);
         }
         self.drop_unwanted_initial(&mut link);
+        if let Some(stored) = link.stored.as_ref().filter(|_| had_unsent && !link.is_waiting) {
+            self.durable.observe_node(stored);
+        }
         if let Err(why) = self.repair(had_unsent) {
             link.problem.get_or_insert(SyncError::from(why).into());
         }

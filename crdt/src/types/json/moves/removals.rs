@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use causal::Actor;
 
 use crate::kernel::journal::{Journal, Removed};
-use crate::kernel::renaming::{FIRST_DEFAULT, Renaming};
+use crate::kernel::renaming::{FIRST_MIGRATED, Renaming};
 use crate::kernel::repair::{Address, Findings, Link};
 use crate::kernel::twins::held;
 use crate::types::json::copy::Layout;
@@ -320,8 +320,8 @@ impl<A: Actor> Json<A> {
     pub(crate) fn has_edits(&self) -> bool {
         let mut increments = self.increments().into_iter().flat_map(Counter::increments);
         self.fields.atoms.iter().any(|(_, atom)| atom.at > MIGRATED)
-            || increments.any(|dot| dot.counter < FIRST_DEFAULT)
-            || self.fields.text.dots().runs().any(|(_, run)| run.first < FIRST_DEFAULT)
+            || increments.any(|dot| dot.counter < FIRST_MIGRATED)
+            || self.fields.text.dots().runs().any(|(_, run)| run.first < FIRST_MIGRATED)
             || !self.lost_moves().is_empty()
             || self.places().any(|(_, inner, _)| inner.has_edits())
     }
