@@ -416,7 +416,13 @@ where
     }
 
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
-        let (wall_ms, scope) = (self.wall_ms(), self.scope.take());
+        let scope = self.scope.take();
+        // A device leaves most repairs to its node, so the removed elements in its journal may not have followed their moves.
+        if self.has_node && !self.replica.findings.journal.removed.is_empty() {
+            self.replica.findings.is_due = true;
+            self.repair()?;
+        }
+        let wall_ms = self.wall_ms();
         let delta = self.undo.prepare(direction, scope.as_deref(), &mut self.replica, wall_ms)?.unwrap_or_default();
         let Some(effect) = self.commit(delta, Source::Undo, wall_ms)? else { return Ok(false) };
         self.undo.record_reversal(direction, effect);

@@ -92,12 +92,20 @@ pub struct Findings<A: Actor> {
     pub(crate) removed_elements: Vec<Address<A>>,
     /// The sources of moves that were in an element when that was removed.
     pub(crate) emptied: Vec<Address<A>>,
+    /// The dots that runs of migrations have read and removed.
+    pub(crate) migrated: CausalContext<A>,
     pub(crate) journal: Journal<A>,
     /// For each move: the dots at its source that it had not seen.
     pub(crate) unseen: Vec<(Dot<A>, CausalContext<A>)>,
     /// For each move: the dots that were at its destination.
     pub(crate) displaced: Vec<(Dot<A>, CausalContext<A>)>,
     pub(crate) versions: Vec<Version<A>>,
+    /// The texts and arrays in values that have moved, with their characters or slots in the order in which those showed.
+    pub(crate) orders: Vec<(Address<A>, Vec<Dot<A>>)>,
+    /// The dots that have arrived since the last repair, so that no user has seen them here.
+    pub(crate) unshown: CausalContext<A>,
+    /// The copies that this repair has made so far.
+    pub(crate) followed: CausalContext<A>,
     /// See [`Merge::change_ms`]. It holds for the next delta alone.
     pub(crate) change_ms: Option<u64>,
 }
@@ -109,10 +117,14 @@ impl<A: Actor> Default for Findings<A> {
             removed: CausalContext::new(),
             removed_elements: Vec::new(),
             emptied: Vec::new(),
+            migrated: CausalContext::new(),
             journal: Journal::default(),
             unseen: Vec::new(),
             displaced: Vec::new(),
             versions: Vec::new(),
+            orders: Vec::new(),
+            followed: CausalContext::new(),
+            unshown: CausalContext::new(),
             change_ms: None,
         }
     }
@@ -153,6 +165,7 @@ impl<A: Actor> Findings<A> {
             }
             *self = Self { journal: std::mem::take(&mut self.journal), ..Self::default() };
         }
+        self.unshown = CausalContext::new();
         self.journal.trim();
     }
 
@@ -191,6 +204,10 @@ impl<A: Actor> Findings<A> {
         }
         for (address, removed) in std::mem::take(&mut self.journal.removed) {
             self.journal.removed.insert(renamed(&address, renaming), removed.renamed(renaming));
+        }
+        for (address, dots) in &mut self.orders {
+            *address = renamed(address, renaming);
+            *dots = dots.iter().map(|dot| renaming.dot(dot)).collect();
         }
         for version in &mut self.versions {
             version.witness = renaming.dot(&version.witness);

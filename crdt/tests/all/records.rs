@@ -3,6 +3,8 @@
 
 mod author;
 pub(crate) mod devices;
+mod nested;
+mod order;
 mod run;
 mod specification;
 
@@ -154,13 +156,19 @@ fn every_history_of_up_to_four_steps_on_a_card_and_its_item_meets_the_specificat
     );
 }
 
-/// With `RECORDS_WITH_ITEMS` set, half of the steps are on records inside the cards.
-#[test]
-fn long_random_histories_meet_the_specification() {
-    let has_items = std::env::var_os("RECORDS_WITH_ITEMS").is_some();
-    let records = if has_items { &CARDS_AND_ITEM[..] } else { &CARDS };
+fn check_random_histories(records: &[(RecordId, Array)]) {
     for seed in seeds::range(500) {
-        let steps = random_history(seed, has_items);
+        let steps = random_history(seed, records == CARDS_AND_ITEM);
         assert!(play(seed, records, &steps).is_ok(), "{}", shrunk(seed, records, steps));
     }
+}
+
+#[test]
+fn long_random_histories_meet_the_specification() {
+    check_random_histories(&CARDS);
+}
+
+#[test]
+fn long_random_histories_of_records_inside_others_meet_the_specification() {
+    check_random_histories(&CARDS_AND_ITEM);
 }

@@ -67,6 +67,8 @@ where
             return Ok(false);
         }
         let before = self.state().dots();
+        self.replica.findings.migrated.union(&drafted.context().intersection(old.context()));
+        self.replica.findings.is_due = true;
         // The object has changed since the basis, so this merges like the run of another replica.
         self.apply(&delta)?;
         Ok(self.state().dots() != before || !run.skipped.is_empty())

@@ -11,8 +11,9 @@ use crate::types::json::align;
 use crate::types::json::atom::Atom;
 use crate::types::json::conflicts::ConflictKind;
 use crate::types::json::moves::sets::{Arrivals, key_of};
+use crate::types::json::notes::sets::Guess;
 use crate::types::json::notes::{Kind, Note};
-use crate::types::json::rewrites::SCALAR_DOTS;
+use crate::types::json::rewrites::{Rewrite, SCALAR_DOTS};
 use crate::types::list::documents::Origin;
 use crate::{DotStore as _, Edit, Error, Json, List};
 
@@ -181,15 +182,17 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
 
     /// Notes that the value which replaces this one may be another record.
     pub(super) fn note_guess(&mut self, old: &Json<A>) -> Result<(), Error<A>> {
-        let Some(note) = self.new_note(Kind::Guessed)? else { return Ok(()) };
-        old.notes(&[Kind::Guessed]).into_iter().for_each(|(dot, _)| self.remove_note(dot));
-        self.put_note(&Note { dots: old.edits_among(&old.dots()), ..note })
+        let Some(Note { id, at, key, .. }) = self.new_note(Kind::Guessed)? else { return Ok(()) };
+        for (dot, _) in old.guesses() {
+            self.remove_note(dot);
+        }
+        self.put_note(&Guess { at, key, seen: old.edits_among(&old.dots()) }.into_note(id))
     }
 
     /// Moves the edit's time past the guesses at this place. A node tells by the time whether an edit has seen them, and a
     /// clock does not follow one that is far ahead.
     pub(super) fn pass_guesses(&mut self) {
-        for (_, note) in self.base.into_iter().flat_map(|place| place.notes(&[Kind::Guessed])) {
+        for (_, note) in self.base.into_iter().flat_map(Json::guesses) {
             self.session.at = self.session.at.max(Hlc(note.at.0.saturating_add(1)));
         }
     }
@@ -237,37 +240,39 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// Replaces an array of scalars, and notes which elements it has kept. A concurrent removal of one then removes it again.
     fn replace_scalars(&mut self, old: &Json<A>, values: &[Value], origins: &[Origin]) -> Result<(), Error<A>> {
         self.replace(&values.into(), None, &mut Arrivals::new())?;
-        let (Some(mut note), Some(list)) = (self.new_note(Kind::Kept)?, old.array()) else { return Ok(()) };
-        (note.len, note.other) = (SCALAR_DOTS, old.atom_dots());
+        let (Some(note), Some(list)) = (self.new_note(Kind::Kept)?, old.array()) else { return Ok(()) };
+        let mut kept = Rewrite::new(SCALAR_DOTS, old.atom_dots());
         for (index, origin) in origins.iter().enumerate() {
             for dot in origin.index().and_then(|from| list.id_at(from)).into_iter().flat_map(|id| list.presence_of(id))
             {
-                note.dots.insert(dot.clone());
-                push_pair(&mut note.pairs, dot.clone(), 1, self.list().id_at(index)?);
+                kept.replaced.insert(dot.clone());
+                push_pair(&mut kept.names, dot.clone(), 1, self.list().id_at(index)?);
             }
         }
         let earlier = old.notes(&[Kind::Kept]);
         let oldest = earlier.iter().min_by_key(|(_, note)| note.at).filter(|_| earlier.len() >= MAX_KEPT_NOTES);
         oldest.into_iter().for_each(|(dot, _)| self.remove_note(dot));
-        self.put_note(&note)
+        self.put_note(&kept.fill(note))
     }
 
     /// Notes which elements the undo of such a replacement has kept.
     pub(super) fn revert_kept(&mut self, added: &Json<A>, renames: &Renames<A>) -> Result<(), Error<A>> {
         for (_, forth) in added.notes(&[Kind::Kept]).into_iter().filter(|(_, note)| !note.is_reinsertion()) {
-            let (names, Some(mut back)) = (renames.with_pending(), self.new_note(Kind::Kept)?) else { continue };
-            (back.len, back.other) = (1, added.atom_dots().dots().map(|dot| renames.latest(&dot)).collect());
+            let names = renames.with_pending();
+            let Some(note) = self.new_note(Kind::Kept)? else { continue };
+            let mut back = Rewrite::new(1, added.atom_dots().dots().map(|dot| renames.latest(&dot)).collect());
+            let forth = Rewrite::of(forth);
             let pairs = forth
-                .pairs
+                .names
                 .iter()
                 .flat_map(|(old, len, new)| (0..*len).map(move |at| [old, new].map(|it| after(it, at))));
             // A later edit of the same group may have replaced an element again.
             let written = added.fields.array.dots();
             for [old, new] in pairs.filter(|[_, new]| written.contains(new)) {
-                back.dots.insert(renames.latest(&new));
-                push_pair(&mut back.pairs, renames.latest(&new), 1, names.latest(&old));
+                back.replaced.insert(renames.latest(&new));
+                push_pair(&mut back.names, renames.latest(&new), 1, names.latest(&old));
             }
-            self.put_note(&back)?;
+            self.put_note(&back.fill(note))?;
         }
         Ok(())
     }

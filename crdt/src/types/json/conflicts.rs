@@ -7,6 +7,7 @@ use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};
 use crate::kernel::repair::{Address, Link, Version};
 use crate::types::json::moves::graph::Moves;
 use crate::types::json::moves::lost::Wanted;
+use crate::types::json::notes::conflicts::ConflictNote;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::places::container_of;
 use crate::types::json::{Json, align};
@@ -93,7 +94,7 @@ fn pointer_step(name: &str) -> String {
 struct Listed<A> {
     value: Value,
     texts: Value,
-    note: Note<A>,
+    note: ConflictNote<A>,
 }
 
 /// A conflict with what its resolution needs.
@@ -115,7 +116,7 @@ impl<A: Actor> Found<'_, A> {
             Link::Key(key) => align::hash(&key.as_str().into()),
             Link::Item(id) => derivation.map_or(id.counter, |it| (it.key)(id)),
         };
-        let moves = self.listed.iter().filter(|_| self.kind == ConflictKind::Move).map(|it| it.note.key);
+        let moves = self.listed.iter().filter(|_| self.kind == ConflictKind::Move).map(|it| it.note.cause);
         let parts = self.address.iter().map(link).chain(self.values.iter().map(align::hash)).chain(moves);
         format!("{:016x}", parts.fold(self.kind as u64, align::mix))
     }
@@ -160,11 +161,11 @@ impl<'j, A: Actor> Search<'j, A> {
         let mut values: Vec<Value> = listed.iter().map(|it| it.value.clone()).collect();
         if is_removed {
             let edits = place.edits_among(&place.dots());
-            let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.dots));
+            let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.edits));
             if place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits()) {
                 values.push(place.to_value());
             }
-            if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.dots.is_empty())) {
+            if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty())) {
                 self.add(ConflictKind::RemovedElement, place, [vec![Value::Null], values].concat(), listed);
             }
         } else if !values.is_empty() {
@@ -328,38 +329,39 @@ impl<A: Actor> Json<A> {
     }
 
     /// Returns the notes of a kind that no resolution has seen. Of those with one cause, one stands for all that it includes.
-    fn unresolved(&self, kind: Kind) -> Vec<Note<A>> {
-        let notes = self.notes(&[kind]);
-        let resolved = if notes.is_empty() { Vec::new() } else { self.notes(&[Kind::Resolved]) };
-        let rank = |(dot, note): &(&Dot<A>, Note<A>)| (note.dots.len(), note.bytes.len(), (*dot).clone());
-        let includes = |one: &Note<A>, other: &Note<A>| one.key == other.key && one.dots.covers(&other.dots);
-        let is_open = |it: &&(&Dot<A>, Note<A>)| {
-            let is_repeated = |other: &(_, Note<A>)| {
-                includes(&other.1, &it.1)
-                    && rank(other) > rank(it)
-                    && (!it.1.dots.is_empty() || other.1.bytes == it.1.bytes)
-            };
-            !notes.iter().any(is_repeated) && !resolved.iter().any(|(_, other)| includes(other, &it.1))
-        };
-        notes.iter().filter(is_open).map(|(_, note)| note.clone()).collect()
+    fn unresolved(&self, kind: Kind) -> Vec<ConflictNote<A>> {
+        let notes = self.conflict_notes(kind);
+        let resolved = if notes.is_empty() { Vec::new() } else { self.conflict_notes(Kind::Resolved) };
+        let mut open = Vec::new();
+        for (dot, note) in &notes {
+            let is_repeated = notes.iter().any(|(other_dot, other)| {
+                other.includes(note)
+                    && (other.edits.len(), other.value.len(), other_dot) > (note.edits.len(), note.value.len(), dot)
+                    && (!note.edits.is_empty() || other.value == note.value)
+            });
+            if !is_repeated && !resolved.iter().any(|(_, resolution)| resolution.includes(note)) {
+                open.push(note.clone());
+            }
+        }
+        open
     }
 
     /// Returns whether all edits of a listed value have been replaced.
-    pub(super) fn has_replaced(&self, listed: &Note<A>) -> bool {
-        !listed.dots.is_empty() && listed.dots.intersection(&self.dots()).is_empty()
+    pub(super) fn has_replaced(&self, listed: &ConflictNote<A>) -> bool {
+        !listed.edits.is_empty() && listed.edits.intersection(&self.dots()).is_empty()
     }
 
     /// Returns the different values that notes list here, unless their edits have all been replaced.
     fn listed_values(&self) -> Vec<Listed<A>> {
         let mut all = Vec::<Listed<A>>::new();
         for note in self.unresolved(Kind::Listed) {
-            let Ok(Value::Array(parts)) = serde_json::from_slice(&note.bytes) else { continue };
+            let Ok(Value::Array(parts)) = serde_json::from_slice(&note.value) else { continue };
             let Ok([value, texts]) = <[Value; 2]>::try_from(parts) else { continue };
             if self.has_replaced(&note) {
                 continue;
             }
             match all.iter_mut().find(|known| known.value == value) {
-                Some(known) => known.note.dots.union(&note.dots),
+                Some(known) => known.note.edits.union(&note.edits),
                 None => all.push(Listed { value, texts, note }),
             }
         }
@@ -437,10 +439,12 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(super) fn drop_conflict(&mut self, found: &Found<'_, A>) -> Result<(), Error<A>> {
         self.at_address(&found.address, &mut |place| {
             let kind = if found.kind == ConflictKind::Move { Kind::Overruled } else { Kind::Listed };
-            let is_its = |note: &Note<A>| kind == Kind::Listed || found.listed.iter().any(|it| it.note.key == note.key);
-            for (dot, note) in found.place.notes(&[kind]).into_iter().filter(|(_, note)| is_its(note)) {
+            let is_its = |note: &ConflictNote<A>| {
+                kind == Kind::Listed || found.listed.iter().any(|it| it.note.cause == note.cause)
+            };
+            for (dot, note) in found.place.conflict_notes(kind).into_iter().filter(|(_, note)| is_its(note)) {
                 // Another replica may be about to list it again.
-                place.put_note(&Note { kind: Kind::Resolved, bytes: Vec::new(), ..note })?;
+                place.put_note(&ConflictNote { value: Vec::new(), ..note }.into_note(Kind::Resolved))?;
                 place.remove_note(dot);
             }
             if found.kind == ConflictKind::Siblings { place.write(&found.values[0]) } else { Ok(()) }
@@ -472,7 +476,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         self.at_address(&found.address, &mut |place| {
             let mut replaced: CausalContext<A> =
                 found.place.notes(&[Kind::Listed]).into_iter().map(|it| it.0.clone()).collect();
-            listed.into_iter().for_each(|it| replaced.union(&it.note.dots));
+            listed.into_iter().for_each(|it| replaced.union(&it.note.edits));
             Edit { base: Some(&found.place.part(&replaced)), ..place.reborrow() }.clear()?;
             match listed {
                 Some(listed) => place.fill_listed(&listed.value, &listed.texts, &mut Vec::new()),
@@ -526,10 +530,12 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(super) fn list_version(&mut self, version: &Version<A>) -> Result<bool, Error<A>> {
         let Some(place) = self.base.and_then(|root| root.place_at(&version.address)) else { return Ok(false) };
         let edits = version.edits.intersection(&place.dots());
-        let is_known = |(_, note): &(_, Note<A>)| {
-            note.key == version.cause
-                && note.dots.covers(&edits)
-                && (note.kind == Kind::Resolved || note.bytes.len() >= version.value.len())
+        let is_known = |kind: Kind| {
+            place.conflict_notes(kind).iter().any(|(_, note)| {
+                note.cause == version.cause
+                    && note.edits.covers(&edits)
+                    && (kind == Kind::Resolved || note.value.len() >= version.value.len())
+            })
         };
         let is_here = place.shows() && place.dots().contains(&version.witness);
         let is_moot = if version.edits.is_empty() { !is_here } else { edits.is_empty() };
@@ -537,11 +543,12 @@ impl<A: Actor> Edit<'_, Json<A>> {
             self.base.and_then(|root| root.path_of(&version.address)).is_some()
                 && place.to_listed(&CausalContext::new()) == version.value
         };
-        if is_moot || shows_as_it_was() || place.notes(&[Kind::Listed, Kind::Resolved]).iter().any(is_known) {
+        if is_moot || shows_as_it_was() || is_known(Kind::Listed) || is_known(Kind::Resolved) {
             return Ok(false);
         }
-        let Some(note) = self.new_note(Kind::Listed)? else { return Ok(false) };
-        let note = Note { key: version.cause, dots: edits, bytes: version.value.clone(), ..note };
+        let Some(Note { id, at, .. }) = self.new_note(Kind::Listed)? else { return Ok(false) };
+        let note = ConflictNote { id, at, cause: version.cause, edits, value: version.value.clone(), agrees: false };
+        let note = note.into_note(Kind::Listed);
         self.at_address(&version.address, &mut |place| place.put_note(&note)).map(|()| true)
     }
 }

@@ -34,6 +34,7 @@ pub(super) struct Layout<A> {
     creations: BTreeMap<Dot<A>, u64>,
     /// The number of boxes inside each other.
     pub(super) depth: usize,
+    includes_debris: bool,
 }
 
 impl<A: Actor> Layout<A> {
@@ -47,8 +48,17 @@ impl<A: Actor> Layout<A> {
             predecessors: BTreeMap::new(),
             creations: BTreeMap::new(),
             depth: 0,
+            includes_debris: false,
         };
         layout.add(value, 1);
+        layout
+    }
+
+    /// Returns the layout of a place that its value has left, with the tombstones in the elements that went along.
+    pub(super) fn of_source(place: &Json<A>) -> Self {
+        let mut layout = Self::of(&Json::default());
+        layout.includes_debris = true;
+        layout.add(place, 1);
         layout
     }
 
@@ -75,7 +85,11 @@ impl<A: Actor> Layout<A> {
             self.ids.extend(items.map(|(id, ..)| id.clone()));
             list.each_value(|element| {
                 // In a copy, its tombstones would say that the element was erased, also if it has only moved.
-                if element.is_debris() { self.staying.union(&held(element)) } else { self.add(element, depth + 1) }
+                if element.is_debris() && !self.includes_debris {
+                    self.staying.union(&held(element))
+                } else {
+                    self.add(element, depth + 1)
+                }
             });
         }
         fields.object.store().into_iter().for_each(|map| map.each_value(|member| self.add(member, depth + 1)));

@@ -19,6 +19,7 @@ pub(super) mod graph;
 mod journal;
 pub(super) mod lost;
 pub(super) mod notes;
+mod order;
 mod removals;
 mod rivals;
 pub(super) mod sets;

@@ -12,6 +12,9 @@
 //!      | (first dot, length << 3 | 4)   a run of `hidden_dots`, which 0.4.0 ignores
 //! ```
 
+pub(super) mod conflicts;
+pub(super) mod sets;
+
 use causal::{Actor, CausalContext, Dot, Hlc, MAX_COUNTER};
 
 use crate::kernel::renaming::{Pairs, Renaming};
@@ -20,29 +23,28 @@ use crate::kernel::runs::run_of;
 use crate::types::json::Json;
 use crate::{Counter, Edit, Error, Mark, Seen};
 
-/// The meaning of a note, and of its fields.
+/// The meaning of a note. The type that each kind names has its fields, and says how they are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The move `id` has taken the live `dots` from here. `pairs` and `key` name their copies. `len` is 0 if the value had
-    /// left already. `other` has those that an undo has given their former names, or the move for which it has made way.
+    /// A move has taken a value from here: [`Departure`](super::moves::notes::Departure).
     Moved = 1,
-    /// These `dots` have followed the move `id`.
+    /// Concurrent edits have followed that move: likewise.
     Followed,
-    /// The move `id` has brought a value here.
+    /// A move has brought a value here: [`Arrival`](super::moves::notes::Arrival).
     Arrived,
-    /// The `dots` were written again as `pairs` says, each as `len` dots. That is void if one of `other` was removed too.
+    /// Elements were written again: [`Rewrite`](super::rewrites::Rewrite) or [`Reinsertion`](super::reinsertions::Reinsertion).
     Kept,
-    /// A set has replaced the characters `dots` by `other`. `pairs` has the two neighbours, which had `len` between them.
+    /// A set has replaced words: [`sets::Replacement`].
     Replaced,
-    /// A set has taken the value with these `dots` for an earlier version of the one that it wrote.
+    /// A set may have mistaken one record for another: [`sets::Guess`].
     Guessed,
-    /// `bytes` is this value as a replica had it, with the edits `dots`, before it merged the write with this `key`.
+    /// A value does not show as it was written: [`conflicts::ConflictNote`].
     Listed,
-    /// The move `id`, with this `key`, was overruled.
+    /// A move has lost: [`LostMove`](super::moves::notes::LostMove).
     Overruled,
-    /// The conflict with this `key` and these `dots` is resolved.
+    /// A conflict is resolved: [`conflicts::ConflictNote`].
     Resolved,
-    /// The value that the move `id` has brought was removed at its source. Its `dots` stay, as a conflict.
+    /// A value was removed while it moved. At a member, the note has the [dots that stay](Json::spared_dots) as a conflict.
     Spared,
 }
 
@@ -61,6 +63,7 @@ impl Kind {
     }
 }
 
+/// The stored form of all notes.
 #[derive(Clone, Debug)]
 pub(crate) struct Note<A> {
     pub(super) kind: Kind,

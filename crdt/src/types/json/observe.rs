@@ -18,7 +18,9 @@ use crate::types::json::atom::Atom;
 use crate::types::json::creations::creations;
 use crate::types::json::moves::graph::overlaps;
 use crate::types::json::moves::notes::Departure;
-use crate::types::json::notes::{Kind, Note};
+use crate::types::json::notes::Kind;
+use crate::types::json::notes::conflicts::REMOVAL;
+use crate::types::json::notes::sets::Guess;
 use crate::types::json::observe::elements::Element;
 use crate::types::json::places::is_member;
 use crate::types::json::rewrites::Rewrite;
@@ -102,6 +104,9 @@ impl<'o, A: Actor> Observer<'o, A> {
             dropped: CausalContext::new(),
         };
         observer.visit(state, delta, Scope::default());
+        if !merge.is_own_edit {
+            observer.findings.unshown.union(&merge.theirs.minus(merge.own));
+        }
         // Such a repair erases nothing. Its tombstones are the anchors of what follows.
         if !(observer.has_followers && merge.is_named) {
             let gone = std::mem::take(&mut observer.gone);
@@ -182,7 +187,7 @@ impl<'o, A: Actor> Observer<'o, A> {
     /// Notes the value at the current place as this replica has it.
     pub(super) fn list(&mut self, value: &Json<A>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
         let Some(witness) = edits.dots().next().or_else(|| Some(cause?.0.clone())) else { return };
-        let cause = cause.map_or(0, |(_, key)| key);
+        let cause = cause.map_or(REMOVAL, |(_, key)| key);
         let value = value.to_listed(&edits);
         self.findings.versions.push(Version { address: self.address.clone(), witness, cause, edits, value });
         self.findings.is_due = true;
@@ -206,6 +211,9 @@ impl<'o, A: Actor> Observer<'o, A> {
             if had_value && (!note.is_of_removed || overlaps(&note.taken, &ours.atom_dots())) {
                 self.note_if_erased(known.minus(&live).minus(&ours.hidden_ids()), scope);
             }
+            if self.findings.is_due && !note.is_follower && ours.has_atoms() {
+                ours.note_orders(&self.address, self.findings);
+            }
             // If this replica has never had the value, what it has there belongs to an earlier one.
             if self.findings.is_due && note.takes_all && !known.is_empty() && !self.holds_other_value(ours, note) {
                 self.findings.unseen.push((note.stamp.id.clone(), live.minus(&note.taken)));
@@ -228,30 +236,30 @@ impl<'o, A: Actor> Observer<'o, A> {
     /// Looks at the notes of sets that are new here.
     fn their_sets(&mut self, ours: &Json<A>, theirs: &Json<A>, scope: Scope) {
         let own = self.merge.own;
-        let mut news = theirs.notes(&[Kind::Kept, Kind::Guessed, Kind::Replaced]);
-        news.retain(|(dot, _)| !own.contains(dot));
         let live = OnceCell::new();
         let live = || live.get_or_init(|| ours.cargo());
         let dead = |dots: &CausalContext<A>| dots.intersection(own).minus(live());
-        for (dot, note) in &news {
-            if note.kind == Kind::Kept {
-                let rewrite = Rewrite::of(note.clone());
-                if dead(&rewrite.void_without).is_empty() {
-                    self.note_if_erased(dead(&rewrite.replaced), scope);
-                }
-            } else if note.kind == Kind::Guessed && ours.shows() && !scope.is_away {
-                // Of two values that have moved to one member, a repair sends one back.
-                let has_other = !ours.atom_dots().minus(&note.dots).minus(self.merge.gone()).is_empty();
-                let is_collision = has_other && ours.has_note(Kind::Arrived) && theirs.has_note(Kind::Arrived);
-                let unseen = ours.edits_among(&live().minus(&note.dots).minus(self.merge.gone()));
-                if !is_collision && (!unseen.is_empty() || !self.moved_away().covers(&dead(&note.dots))) {
-                    self.list(ours, Some((dot, note.key)), unseen);
-                }
+        for (_, note) in theirs.notes(&[Kind::Kept]).into_iter().filter(|(dot, _)| !own.contains(dot)) {
+            let rewrite = Rewrite::of(note);
+            if dead(&rewrite.void_without).is_empty() {
+                self.note_if_erased(dead(&rewrite.replaced), scope);
             }
         }
-        if !scope.is_away {
-            self.replaced_words(ours, news.iter().filter(|(_, note)| note.kind == Kind::Replaced).collect());
+        if scope.is_away {
+            return;
         }
+        for (dot, guess) in theirs.guesses().into_iter().filter(|(dot, _)| !own.contains(dot) && ours.shows()) {
+            // Of two values that have moved to one member, a repair sends one back.
+            let has_other = !ours.atom_dots().minus(&guess.seen).minus(self.merge.gone()).is_empty();
+            let is_collision = has_other && ours.has_note(Kind::Arrived) && theirs.has_note(Kind::Arrived);
+            let unseen = ours.edits_among(&live().minus(&guess.seen).minus(self.merge.gone()));
+            if !is_collision && (!unseen.is_empty() || !self.moved_away().covers(&dead(&guess.seen))) {
+                self.list(ours, Some((dot, guess.key)), unseen);
+            }
+        }
+        let mut replacements = theirs.replacements();
+        replacements.retain(|(dot, _)| !own.contains(dot));
+        self.replaced_words(ours, &replacements);
     }
 
     /// Returns whether the source of a move holds what was put there later, or another record that was put there concurrently.
@@ -288,14 +296,10 @@ impl<'o, A: Actor> Observer<'o, A> {
         for (_, note) in ours.departures().iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
             copied.union(&note.taken);
         }
-        for (dot, note) in ours.notes(&[Kind::Kept, Kind::Guessed]) {
-            if merge.theirs.contains(dot) {
-                continue;
-            }
-            if note.kind == Kind::Guessed {
-                self.edit_before_guess(theirs, dot, &note);
-                continue;
-            }
+        for (dot, guess) in ours.guesses().iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
+            self.edit_before_guess(theirs, dot, guess);
+        }
+        for (_, note) in ours.notes(&[Kind::Kept]).into_iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
             let rewrite = Rewrite::of(note);
             if overlaps(&rewrite.replaced, merge.theirs) && !overlaps(&rewrite.void_without, merge.gone()) {
                 copied.union(&rewrite.replaced);
@@ -307,7 +311,7 @@ impl<'o, A: Actor> Observer<'o, A> {
     }
 
     /// Lists an edit that has not seen a guess at its place. Releases without repairs need that.
-    fn edit_before_guess(&mut self, theirs: &Json<A>, dot: &Dot<A>, guess: &Note<A>) {
+    fn edit_before_guess(&mut self, theirs: &Json<A>, dot: &Dot<A>, guess: &Guess<A>) {
         // An edit that has seen the guess has a later time. An undo restores old timestamps, so its change's counts too.
         let is_earlier = self.merge.change_ms.is_some_and(|change_ms| change_ms <= guess.at.millis())
             && (Hlc(1)..guess.at).contains(&theirs.latest());

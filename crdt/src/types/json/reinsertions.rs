@@ -185,7 +185,7 @@ impl<A: Actor> Json<A> {
     /// Returns whether elements can be inserted again. Concurrent creations and sets of words know theirs by their dots.
     pub(super) fn can_shift(&self, shifts: &Shifts<A>) -> bool {
         let dots: Dots<A> = shifts.values().flatten().cloned().collect();
-        let is_set = self.notes(&[Kind::Replaced]).iter().any(|(_, set)| overlaps(&set.other, &dots));
+        let is_set = self.replacements().iter().any(|(_, set)| overlaps(&set.written, &dots));
         !dots.is_empty() && !is_set && self.text_view().is_none()
     }
 }

@@ -26,6 +26,15 @@ impl<A: Actor> Rewrite<A> {
         Self { replaced, names: note.pairs, width: note.len.clamp(1, SCALAR_DOTS), void_without: note.other }
     }
 
+    pub(super) fn new(width: u64, void_without: CausalContext<A>) -> Self {
+        Self { replaced: CausalContext::new(), names: Pairs::new(), width, void_without }
+    }
+
+    /// Stores it in an empty note.
+    pub(super) fn fill(self, note: Note<A>) -> Note<A> {
+        Note { dots: self.replaced, pairs: self.names, len: self.width, other: self.void_without, ..note }
+    }
+
     pub(super) fn copies_of(&self, dots: &CausalContext<A>) -> CausalContext<A> {
         let replaced = self.replaced.intersection(dots);
         if replaced.is_empty() {

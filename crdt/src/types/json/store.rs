@@ -252,10 +252,13 @@ impl<A: Actor> DotStore for Json<A> {
                     listed.insert(&version.address);
                 }
             }
-            Ok(!listed.is_empty()
-                || root.repair_words()?
-                || Moves::of(self, seen, derivation).repair(root, findings)?
-                || root.repair_reinsertions(self)?)
+            if !listed.is_empty() || root.repair_words()? {
+                return Ok(true);
+            }
+            let moves = Moves::of(self, seen, derivation);
+            Ok(moves.repair(root, findings)?
+                || root.repair_reinsertions(self)?
+                || moves.restore_order(root, findings)?)
         };
         // A failure ends the search, and fails the edit.
         let is_made = Edit { base: Some(self), delta: &mut delta, session, depth: 0 }.or_fail_all(step);
@@ -269,7 +272,7 @@ impl<A: Actor> DotStore for Json<A> {
             return;
         }
         let Fields { atoms, increments, text, array, object } = &*self.fields.peek();
-        let mut replaced = self.notes(&[Kind::Listed]);
+        let mut replaced = self.conflict_notes(Kind::Listed);
         replaced.retain(|(_, note)| self.has_replaced(note));
         let is_kept = |(dot, kind): &(&Dot<A>, Kind)| {
             let is_conflict = matches!(kind, Kind::Listed | Kind::Overruled) && replaced.iter().all(|it| it.0 != *dot);

@@ -12,9 +12,12 @@ use causal::{Actor, CausalContext, Dot, Hlc};
 use crate::kernel::renaming::push_pair;
 use crate::kernel::repair::Link;
 use crate::kernel::undo::Renames;
+use crate::types::json::notes::conflicts::ConflictNote;
+use crate::types::json::notes::sets::Replacement;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::observe::Observer;
 use crate::types::json::reinsertions::Originals;
+use crate::types::json::rewrites::Rewrite;
 use crate::types::json::{Json, align, conflicts};
 use crate::{DotStore, Edit, Error};
 
@@ -89,7 +92,8 @@ impl<A: Actor> Json<A> {
 impl<A: Actor> Edit<'_, Json<A>> {
     /// Returns `false`, and writes nothing, if the texts have too little in common.
     pub(super) fn assign_words(&mut self, old: &Json<A>, string: &str) -> Result<bool, Error<A>> {
-        let ((dots, characters), new) = (old.characters(), Vec::from_iter(string.chars()));
+        let (dots, characters) = old.characters();
+        let new = Vec::from_iter(string.chars());
         let differences = differences(&characters, &new);
         let changed = |(from, to): &(Range<usize>, Range<usize>)| {
             from.len() - align::common_ends(&characters[from.clone()], &new[to.clone()]).iter().sum::<usize>()
@@ -99,30 +103,33 @@ impl<A: Actor> Edit<'_, Json<A>> {
             return Ok(false);
         }
         // An atom stands for the neighbour that the first or the last word lacks.
-        let (end, earlier) = (old.fields.atoms.iter().next().map(|(dot, _)| dot), old.notes(&[Kind::Replaced]));
+        let end = old.fields.atoms.dots().next();
+        let earlier = old.replacements();
         for (removed, inserted) in differences.into_iter().rev() {
             // The new word goes inside the old one, so that what is typed at either end of that keeps its side.
-            let (at, minted) = (removed.start + usize::from(removed.len() > 1), self.session.mark());
+            let at = removed.start + usize::from(removed.len() > 1);
+            let minted = self.session.mark();
             let mut text = self.text();
             text.characters().insert(at, new[inserted.clone()].iter().copied())?;
             text.remove(at + inserted.len()..removed.end + inserted.len())?;
             text.remove(removed.start..at)?;
-            let other = self.session.minted[minted..].iter().rev().take(inserted.len()).rev().cloned().collect();
-            let Some(note) = self.new_note(Kind::Replaced)? else { continue };
-            let neighbours = [removed.start.checked_sub(1), Some(removed.end)];
-            let [before, after] =
-                neighbours.map(|at| at.and_then(|at| dots.get(at)).or(end).unwrap_or(&note.id).clone());
-            let (len, dots) = (removed.len() as u64, dots[removed].iter().cloned().collect());
-            let mut note = Note { len, dots, other, pairs: vec![(before, 1, after)], ..note };
+            let written = self.session.minted[minted..].iter().rev().take(inserted.len()).rev().cloned().collect();
+            let Some(Note { id, at, key, .. }) = self.new_note(Kind::Replaced)? else { continue };
+            let indexes = [removed.start.checked_sub(1), Some(removed.end)];
+            let neighbours = Some(indexes.map(|at| at.and_then(|at| dots.get(at)).or(end).unwrap_or(&id).clone()));
+            let old_len = removed.len() as u64;
+            let removed = dots[removed].iter().cloned().collect();
+            let mut note = Replacement { id, at, key, removed, written, neighbours, old_len };
             // A word that is typed by sets has one note.
-            let is_replaced = |it: &Note<A>| !it.other.is_empty() && it.dots.runs().count() < MAX_INHERITED_RUNS;
+            let is_replaced =
+                |it: &Replacement<A>| !it.written.is_empty() && it.removed.runs().count() < MAX_INHERITED_RUNS;
             for (dot, replaced) in earlier.iter().filter(|(_, it)| is_replaced(it)) {
-                if note.dots.covers(&replaced.other) {
-                    note.dots.union(&replaced.dots);
+                if note.removed.covers(&replaced.written) {
+                    note.removed.union(&replaced.removed);
                     self.remove_note(dot);
                 }
             }
-            self.put_note(&note)?;
+            self.put_note(&note.to_note())?;
         }
         Ok(true)
     }
@@ -134,26 +141,27 @@ impl<A: Actor> Edit<'_, Json<A>> {
         [added, removed]: [&Json<A>; 2],
         renames: &mut Renames<A>,
     ) -> Result<(), Error<A>> {
-        let (mut notes, mut restored) = (added.notes(&[Kind::Replaced]), None);
+        let mut notes = added.replacements();
+        let mut restored = None;
         let names =
             |dots: &CausalContext<A>, renames: &Renames<A>| dots.dots().map(|dot| renames.latest(&dot)).collect();
         if let Some(live) = self.base.filter(|_| !notes.is_empty()).map(|base| base.fields.text.dots()) {
-            let written = |note: &Note<A>| names(&note.other.intersection(&added.fields.text.dots()), renames);
-            let is_overwritten = |note: &Note<A>| {
+            let written = |note: &Replacement<A>| names(&note.written.intersection(&added.fields.text.dots()), renames);
+            let is_overwritten = |note: &Replacement<A>| {
                 let written: CausalContext<A> = written(note);
                 !written.is_empty() && written.intersection(&live).is_empty()
             };
             for (_, note) in notes.extract_if(.., |(_, note)| is_overwritten(note)) {
                 let all = restored.get_or_insert_with(|| removed.fields.text.dots());
-                *all = all.minus(&note.dots).minus(&note.other);
+                *all = all.minus(&note.removed).minus(&note.written);
             }
         }
         // The sets of others keep the words that they have replaced while those were removed.
         if !added.has_note(Kind::Replaced) && !removed.fields.text.is_bottom() {
-            let sets = self.base.map(|base| base.notes(&[Kind::Replaced])).unwrap_or_default();
+            let sets = self.base.map(|base| base.replacements()).unwrap_or_default();
             for (_, note) in sets.iter().filter(|(_, note)| note.at != UNDONE) {
                 let all = restored.get_or_insert_with(|| removed.fields.text.dots());
-                *all = all.minus(&note.dots);
+                *all = all.minus(&note.removed);
             }
         }
         let part = restored.map(|dots| removed.fields.text.part(&dots));
@@ -168,18 +176,20 @@ impl<A: Actor> Edit<'_, Json<A>> {
             self.note_reinsertion(renames.added_since(mark), CausalContext::new())?;
         }
         let Some(base) = self.base.filter(|_| !notes.is_empty()) else { return Ok(()) };
-        let (now, earlier, back) = (renames.with_pending(), base.notes(&[Kind::Replaced]), step[1].dots());
+        let now = renames.with_pending();
+        let earlier = base.replacements();
+        let back = step[1].dots();
         for (_, mut note) in notes {
-            let is_own = |dot: &Dot<A>, it: &Note<A>| {
-                it.id == note.id || (dot.actor == *self.actor() && !it.dots.intersection(&note.dots).is_empty())
+            let is_own = |dot: &Dot<A>, it: &Replacement<A>| {
+                it.id == note.id || (dot.actor == *self.actor() && !it.removed.intersection(&note.removed).is_empty())
             };
             let own = Vec::from_iter(earlier.iter().filter(|(dot, it)| is_own(dot, it)));
             own.into_iter().for_each(|(dot, _)| self.remove_note(dot));
-            let mut old = note.dots.clone();
-            old.union(&note.other);
-            note.other.union(&names(&old.intersection(&back), &now));
+            let mut old = note.removed.clone();
+            old.union(&note.written);
+            note.written.union(&names(&old.intersection(&back), &now));
             note.at = if note.at == UNDONE { self.now() } else { UNDONE };
-            self.put_note(&note)?;
+            self.put_note(&note.to_note())?;
         }
         Ok(())
     }
@@ -207,43 +217,47 @@ struct Overlap<'j, A: Actor> {
     /// For each loser that wrote the same as its winner: a note that pairs their characters.
     equal: Vec<Note<A>>,
     /// The note of another loser, and the characters of the sets that have won against those.
-    unequal: Option<(Note<A>, CausalContext<A>)>,
+    unequal: Option<(Replacement<A>, CausalContext<A>)>,
 }
 
 impl<'j, A: Actor> Overlap<'j, A> {
     fn in_text(place: &'j Json<A>) -> Option<Self> {
-        let mut notes = place.notes(&[Kind::Replaced]);
+        let mut notes = place.replacements();
         // An undo writes a set's note again, with more characters. That may follow a move before the removal of the old one.
         let mut latest = BTreeMap::<Dot<A>, u64>::new();
         for (_, note) in &notes {
             let len = latest.entry(note.id.clone()).or_default();
-            *len = note.other.len().max(*len);
+            *len = note.written.len().max(*len);
         }
-        notes.retain(|(_, note)| note.other.len() == latest[&note.id]);
+        notes.retain(|(_, note)| note.written.len() == latest[&note.id]);
         // The set that has replaced more wins, because the text lacks all that either has replaced.
-        let rank = |(at, (_, note)): (usize, &(_, Note<A>))| {
-            (Reverse((note.at != UNDONE, note.dots.len(), note.at, note.key)), at)
+        let rank = |(at, (_, note)): (usize, &(_, Replacement<A>))| {
+            (Reverse((note.at != UNDONE, note.removed.len(), note.at, note.key)), at)
         };
         let ranked = crate::btree::collect(notes.iter().enumerate().map(|it| (rank(it), it.1)));
-        let (mut claimed, mut winners, mut gaps) = (CausalContext::new(), Vec::<&Note<A>>::new(), Vec::new());
+        let mut claimed = CausalContext::new();
+        let mut winners = Vec::<&Replacement<A>>::new();
+        // The winners that have only inserted.
+        let mut gaps = Vec::new();
         let mut found = Self { place, lost: CausalContext::new(), equal: Vec::new(), unequal: None };
         let text = std::cell::OnceCell::new();
-        let written = |note: &Note<A>| {
-            let ((dots, characters), own) = (text.get_or_init(|| place.characters()), descendants(note, &notes));
+        let written = |note: &Replacement<A>| {
+            let (dots, characters) = text.get_or_init(|| place.characters());
+            let own = descendants(note, &notes);
             let all = dots.iter().cloned().zip(characters.iter().copied());
             all.filter(|(dot, _)| own.contains(dot)).unzip::<_, _, Vec<Dot<A>>, String>()
         };
         for (dot, note) in ranked.into_values() {
-            let winner = match note.dots.is_empty() {
-                true => gaps.iter().copied().find(|it: &&Note<A>| {
-                    it.pairs == note.pairs && !written(note).1.is_empty() && written(it).1 == written(note).1
+            let winner = match note.removed.is_empty() {
+                true => gaps.iter().copied().find(|it: &&Replacement<A>| {
+                    it.neighbours == note.neighbours && !written(note).1.is_empty() && written(it).1 == written(note).1
                 }),
-                false if claimed.intersection(&note.dots).is_empty() => None,
-                false => winners.iter().copied().find(|it| !it.dots.intersection(&note.dots).is_empty()),
+                false if claimed.intersection(&note.removed).is_empty() => None,
+                false => winners.iter().copied().find(|it| !it.removed.intersection(&note.removed).is_empty()),
             };
             let Some(winner) = winner else {
-                claimed.union(&note.dots);
-                if note.dots.is_empty() {
+                claimed.union(&note.removed);
+                if note.removed.is_empty() {
                     gaps.push(note)
                 } else {
                     winners.push(note)
@@ -251,8 +265,8 @@ impl<'j, A: Actor> Overlap<'j, A> {
                 continue;
             };
             // The winner has replaced what this one wrote, and the removal of the note has not arrived yet.
-            if note.at != UNDONE && !winner.dots.intersection(&note.other).is_empty() {
-                found.lost.union(&winner.dots.intersection(&note.other).with((*dot).clone()));
+            if note.at != UNDONE && !winner.removed.intersection(&note.written).is_empty() {
+                found.lost.union(&winner.removed.intersection(&note.written).with((*dot).clone()));
                 continue;
             }
             let [(mut ours, lost), (theirs, won)] = [note, winner].map(written);
@@ -263,11 +277,12 @@ impl<'j, A: Actor> Overlap<'j, A> {
             } else if lost != won {
                 found.unequal.get_or_insert_with(|| (note.clone(), CausalContext::new())).1.extend(theirs);
             } else if !ours.is_empty() {
-                let mut kept = Note::new(Kind::Kept, note.id.clone(), note.at, 0);
-                (kept.len, kept.dots, kept.other) =
-                    (1, ours.iter().cloned().collect(), [(*dot).clone()].into_iter().collect());
-                ours.into_iter().zip(theirs).for_each(|(old, new)| push_pair(&mut kept.pairs, old, 1, new));
-                found.equal.push(kept);
+                let replaced = ours.iter().cloned().collect();
+                let mut kept = Rewrite { replaced, ..Rewrite::new(1, CausalContext::new().with((*dot).clone())) };
+                for (old, new) in ours.into_iter().zip(theirs) {
+                    push_pair(&mut kept.names, old, 1, new);
+                }
+                found.equal.push(kept.fill(Note::new(Kind::Kept, note.id.clone(), note.at, 0)));
             }
         }
         // A set may follow a move before its removal does.
@@ -282,19 +297,21 @@ impl<'j, A: Actor> Overlap<'j, A> {
         let (dots, characters) = self.place.characters();
         let text: String =
             dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
-        let bytes = conflicts::listed(text.into(), vec![Vec::new()]);
-        place.put_note(&Note { bytes, ..Note::new(Kind::Listed, loser.id.clone(), loser.at, loser.key) })
+        let value = conflicts::listed(text.into(), vec![Vec::new()]);
+        let edits = CausalContext::new();
+        let note = ConflictNote { id: loser.id.clone(), at: loser.at, cause: loser.key, edits, value, agrees: false };
+        place.put_note(&note.into_note(Kind::Listed))
     }
 }
 
 /// Returns the characters that a set has written, and those that later sets have put in their place.
-fn descendants<A: Actor>(note: &Note<A>, all: &[(&Dot<A>, Note<A>)]) -> CausalContext<A> {
-    let mut written = note.other.clone();
+fn descendants<A: Actor>(note: &Replacement<A>, all: &[(&Dot<A>, Replacement<A>)]) -> CausalContext<A> {
+    let mut written = note.written.clone();
     loop {
         let before = written.len();
         for (_, later) in all {
-            if !later.dots.intersection(&written).is_empty() {
-                written.union(&later.other);
+            if !later.removed.intersection(&written).is_empty() {
+                written.union(&later.written);
             }
         }
         if written.len() == before {
@@ -305,7 +322,7 @@ fn descendants<A: Actor>(note: &Note<A>, all: &[(&Dot<A>, Note<A>)]) -> CausalCo
 
 impl<A: Actor> Observer<'_, A> {
     /// Notes a text whole if a set replaces a word in which this replica has concurrent keystrokes.
-    pub(super) fn replaced_words(&mut self, ours: &Json<A>, notes: Vec<&(&Dot<A>, Note<A>)>) {
+    pub(super) fn replaced_words(&mut self, ours: &Json<A>, notes: &[(&Dot<A>, Replacement<A>)]) {
         let Some(text) = ours.text().filter(|_| !notes.is_empty()) else { return };
         let (dots, characters) = ours.characters();
         let rivals = std::cell::OnceCell::new();
@@ -314,28 +331,31 @@ impl<A: Actor> Observer<'_, A> {
                 Some((index, is_live)) => Some(index + usize::from(is_live && end == 0)),
                 None => ours.fields.atoms.get(dot).map(|_| end),
             };
-            let ends =
-                note.pairs.first().and_then(|(before, _, after)| position(before, 0).zip(position(after, dots.len())));
+            let ends = note
+                .neighbours
+                .as_ref()
+                .and_then(|[before, after]| position(before, 0).zip(position(after, dots.len())));
             let Some(region) = ends.map(|(start, end)| start..end.max(start)) else {
                 self.findings.is_due = true;
                 continue;
             };
-            let is_claimed = |at: &usize| note.dots.contains(&dots[*at]);
+            let is_claimed = |at: &usize| note.removed.contains(&dots[*at]);
             let claimed = Vec::from_iter(region.clone().filter(is_claimed));
-            if claimed.len() as u64 == note.len && claimed.len() == region.len() {
+            if claimed.len() as u64 == note.old_len && claimed.len() == region.len() {
                 continue;
             }
             self.findings.is_due = true;
-            let rivals: &Vec<_> = rivals.get_or_init(|| ours.notes(&[Kind::Replaced]));
+            let rivals: &Vec<_> = rivals.get_or_init(|| ours.replacements());
             if rivals
                 .iter()
-                .any(|(dot, it)| !self.merge.gone().contains(dot) && !it.dots.intersection(&note.dots).is_empty())
+                .any(|(dot, it)| !self.merge.gone().contains(dot) && !it.removed.intersection(&note.removed).is_empty())
             {
                 continue;
             }
-            let is_cut =
-                (claimed.len() as u64) < note.len && self.merge.own.covers(&note.dots) && !note.other.is_empty();
-            let is_cut = is_cut && self.moved_away().intersection(&note.dots).is_empty();
+            let is_cut = (claimed.len() as u64) < note.old_len
+                && self.merge.own.covers(&note.removed)
+                && !note.written.is_empty();
+            let is_cut = is_cut && self.moved_away().intersection(&note.removed).is_empty();
             let is_joined = |one: usize, other: usize| is_in_word(characters[one]) && is_in_word(characters[other]);
             let touches = |at: &usize| match (claimed.first(), claimed.last()) {
                 (Some(first), _) if at < first => at + 1 == *first && is_joined(*at, *first),

@@ -93,6 +93,13 @@ impl Devices {
         either!(&mut self.replicas[who], it => it.redo().unwrap())
     }
 
+    pub(super) fn sync_with_node(&mut self, who: usize) {
+        let (Replica::Device(device), Some(node)) = (&mut self.replicas[who], &mut self.node) else {
+            unreachable!("an odd seed has a node")
+        };
+        node.sync(device);
+    }
+
     pub(crate) fn sync(&mut self, pair: [usize; 2]) {
         let first = self.random.usize(..2);
         match (self.replicas.get_disjoint_mut([pair[first], pair[1 - first]]).unwrap(), &mut self.node) {

@@ -256,6 +256,7 @@ impl<A: Actor> Moves<'_, A> {
         if copy.is_sound() {
             root.at_address(target, &mut |place| place.put_copy(&copy))?;
         }
+        findings.followed.union(&copy.dots);
         Ok(copy.dots)
     }
 }

@@ -109,6 +109,7 @@ impl<'j, A: Actor> Moves<'j, A> {
             || self.take_erasures_along(root, passages, findings)?
             || self.take_removals_along(root, findings)?
             || self.review_lost_moves(root)?
+            || self.dismiss_migrated(root, &findings.migrated)?
             || self.rescue(root, &findings.journal)?)
     }
 
@@ -151,13 +152,21 @@ impl<'j, A: Actor> Moves<'j, A> {
         Some([self.destination(by.id())?.clone(), renamed(&address[by.source.len()..], &self.renaming(by))].concat())
     }
 
+    /// Returns the move that has taken a place away, by itself or with a container.
+    pub(super) fn next_move(&self, address: &[Link<A>]) -> Option<&Move<A>> {
+        let latest = self.around(address).into_iter().find(|it| it.has_vacated)?;
+        let Some(Link::Item(id)) = address[latest.source.len()..].last() else { return Some(latest) };
+        // An element that only a losing move of its container has seen goes by way of that move's copy.
+        let mut moves = [latest].into_iter().chain(self.at(&latest.source));
+        Some(moves.find(|it| it.carried.contains(id) && !it.has_come_back).unwrap_or(latest))
+    }
+
     /// Returns a place, and all that it has become since. The last is where it is now.
     pub(super) fn trail(&self, start: &[Link<A>]) -> Vec<Address<A>> {
         let mut trail = vec![start.to_vec()];
         loop {
             let address = &trail[trail.len() - 1];
-            let next = self.around(address).into_iter().find(|it| it.has_vacated);
-            let Some(image) = next.and_then(|next| self.image(address, next)) else { break };
+            let Some(image) = self.next_move(address).and_then(|next| self.image(address, next)) else { break };
             // Concurrent moves may have put two values into each other, and the notes of a faulty writer may form any cycle.
             if image.len() > crate::MAX_DEPTH.into() || trail.len() > 4 * self.all.len() {
                 break;

@@ -12,6 +12,7 @@ use crate::types::json::Json;
 use crate::types::json::moves::graph::Moves;
 use crate::types::json::moves::notes::{LostMove, Stamp};
 use crate::types::json::notes::Kind;
+use crate::types::json::notes::conflicts::REMOVAL;
 use crate::types::json::places::{container_of, is_member};
 use crate::{Edit, Error};
 
@@ -33,7 +34,8 @@ impl<A: Actor> Moves<'_, A> {
         for (address, place) in &self.contested {
             // A device of 0.4.0 lists a removed record in a note. That is no second value of one that was rescued whole.
             if place.is_object() && place.has_note(Kind::Arrived) && place.has_atoms() {
-                for (dot, _) in place.notes(&[Kind::Listed]).into_iter().filter(|(_, note)| note.key == 0) {
+                for (dot, _) in place.conflict_notes(Kind::Listed).into_iter().filter(|(_, note)| note.cause == REMOVAL)
+                {
                     is_changed = true;
                     root.at_address(address, &mut |place| {
                         place.remove_note(dot);

@@ -208,7 +208,7 @@ impl<A: Actor> Json<A> {
 
     /// Returns whether an edit has dismissed a lost move of this value.
     pub(crate) fn has_dismissed(&self, lost: &Stamp<A>) -> bool {
-        self.notes(&[Kind::Resolved]).iter().any(|(_, note)| note.key == lost.key && note.len == 0)
+        self.conflict_notes(Kind::Resolved).iter().any(|(_, note)| note.cause == lost.key && !note.agrees)
     }
 
     /// Returns the rank of the move that has brought the value here.

@@ -18,6 +18,7 @@ use crate::types::json::moves::follow::Load;
 use crate::types::json::moves::graph::{Dots, Move, Moves};
 use crate::types::json::moves::notes::Motive;
 use crate::types::json::notes::Kind;
+use crate::types::json::notes::conflicts::REMOVAL;
 use crate::types::json::places::{container_of, is_member};
 use crate::types::json::{Json, MIGRATED};
 use crate::{Counter, DotStore as _, Edit, Error, List};
@@ -89,7 +90,7 @@ impl<A: Actor> Moves<'_, A> {
         let mut is_changed = false;
         let mut members = Dots::new();
         let mut visited = BTreeSet::new();
-        for removed in &findings.removed_elements {
+        for removed in findings.removed_elements.iter().chain(self.removed_before_revivals(&findings.journal)) {
             if let Some(first) = self.at(removed).first()
                 && self.state.place_at(removed).is_some_and(|source| !source.has_note_of_removal())
                 && !visited.contains(removed)
@@ -118,6 +119,22 @@ impl<A: Actor> Moves<'_, A> {
         }
         // A member has no presence that could end.
         Ok(is_changed || self.remove_members(root, members)?)
+    }
+
+    /// Returns the removed elements that had moved into a container, which has come back from the journal with them.
+    fn removed_before_revivals(&self, journal: &Journal<A>) -> Vec<&Address<A>> {
+        let is_in_revived = |address: &Address<A>| {
+            let next = self.next_move(address).filter(|next| next.source != *address);
+            next.is_some_and(|next| next.note.is_of_removed && journal.removed.contains_key(&next.source))
+        };
+        let mut sources = Vec::new();
+        for it in self.all.iter().filter(|it| it.has_vacated && !journal.removed.is_empty()) {
+            let was_removed = self.state.place_at(&it.source).is_some_and(|source| source.has_note(Kind::Spared));
+            if was_removed && self.trail(&it.source).iter().any(is_in_revived) {
+                sources.push(&it.source);
+            }
+        }
+        sources
     }
 
     /// Returns whether a move is a revival, or comes after one that a removal of its source has not seen.
@@ -149,7 +166,7 @@ impl<A: Actor> Moves<'_, A> {
         for start in starts {
             for hop in self.trail(&start).windows(2) {
                 let [address, image] = [&hop[0], &hop[1]];
-                let Some(next) = self.around(address).into_iter().find(|it| it.has_vacated) else { break };
+                let Some(next) = self.next_move(address) else { break };
                 let is_own_move = next.source == *address;
                 if is_own_move {
                     for rival in self.at(address) {
@@ -174,7 +191,7 @@ impl<A: Actor> Moves<'_, A> {
                     journal.dropped.union(&moved.dropped);
                 }
                 // A copy that has moved on has left behind what was erased in it.
-                if let Some(onward) = self.around(image).into_iter().find(|it| it.has_vacated)
+                if let Some(onward) = self.next_move(image)
                     && (onward.source == *image
                         || matches!(image.last(), Some(Link::Item(id)) if onward.carried.contains(id)))
                     && !journal.removed.get(image).is_some_and(|known| known.is_whole)
@@ -244,8 +261,7 @@ impl<A: Actor> Moves<'_, A> {
                 edits = edits.minus(&removed.contents.element_dots(address));
                 edits = edits.minus(&removed.contents.place_at(address).map(Json::dots).unwrap_or_default());
             }
-            if !edits.is_empty() && self.destination(it.id()).is_some_and(|target| self.has_value(it, target, findings))
-            {
+            if !edits.is_empty() && self.must_keep(it, &edits, findings) {
                 let contents = root.contents_of(removed, self.state.place_at(&it.source))?;
                 let mut load = Load::following(it, Some(&contents), &edits);
                 load.note.is_of_removed = true;
@@ -256,11 +272,29 @@ impl<A: Actor> Moves<'_, A> {
         Ok(false)
     }
 
-    /// Returns whether the value of a move still exists.
-    fn has_value(&self, it: &Move<A>, target: &Address<A>, findings: &Findings<A>) -> bool {
-        let Some(way) = self.way(it, findings) else { return false };
-        let exists = if is_member(&way.now) { self.state.is_present(&way.now) } else { !self.is_discarded(target) };
-        exists && self.has_room(it, &way)
+    /// Returns whether edits that were removed at the source of a move belong at its destination, as a value or as a conflict.
+    fn must_keep(&self, it: &Move<A>, edits: &Dots<A>, findings: &Findings<A>) -> bool {
+        let (Some(way), Some(target)) = (self.way(it, findings), self.destination(it.id())) else { return false };
+        if !self.has_room(it, &way) {
+            return false;
+        }
+        if is_member(&way.now) {
+            return self.state.is_present(&way.now);
+        }
+        if !self.is_discarded(target) {
+            return true;
+        }
+        // Both sides have removed it. They agree only if they have removed the same element, and not two around each other.
+        let journal = &findings.journal;
+        let has_edits =
+            |address: &[Link<A>]| journal.removed.get(address).is_some_and(|it| it.contents.dots().covers(edits));
+        let container = (1..it.source.len()).map(|len| &it.source[..len]).find(|address| has_edits(address));
+        match (container, self.is_removed_by_itself(target, journal)) {
+            (Some(container), true) => !self.is_discarded(&container.to_vec()),
+            (Some(container), false) => !target.starts_with(container),
+            (None, true) => false,
+            (None, false) => self.outlives_removal(it),
+        }
     }
 
     /// Returns whether an element is discarded, and would not come back with its container.
@@ -280,6 +314,21 @@ impl<A: Actor> Moves<'_, A> {
         let trail = self.trail(address);
         self.is_discarded(address)
             && !trail.iter().find(|place| stays(place)).into_iter().chain(trail.last()).any(is_in_container)
+    }
+
+    /// Drops the rescued elements that a migration has read whole. It had only removed them to write them elsewhere.
+    pub(super) fn dismiss_migrated(&self, root: &mut Edit<'_, Json<A>>, migrated: &Dots<A>) -> Result<bool, Error<A>> {
+        let mut is_changed = false;
+        for it in self.all.iter().filter(|it| it.has_vacated && !migrated.is_empty()) {
+            let Some((address, arrival)) = self.arrivals.get(it.id()) else { continue };
+            let Some(copy) = self.state.place_at(address).filter(|copy| copy.has_atoms()) else { continue };
+            let read = self.renaming(it).dots(&it.carried.intersection(migrated));
+            if arrival.motive == Motive::Rescue && read.covers(&copy.edits_among(&copy.cargo())) {
+                root.discard_element(address)?;
+                is_changed = true;
+            }
+        }
+        Ok(is_changed)
     }
 
     /// Moves each removed element to a hidden one, if an edit or a move has come to its place.
@@ -311,9 +360,9 @@ impl<A: Actor> Json<A> {
 
     /// Returns whether 0.4.0 has listed this removed element with all its edits. A rescue would give its conflict another id.
     fn is_listed_whole(&self) -> bool {
-        let notes = self.notes(&[Kind::Listed]);
+        let notes = self.conflict_notes(Kind::Listed);
         !self.is_text()
-            && notes.iter().any(|(_, note)| note.key == 0 && note.dots.covers(&self.edits_among(&self.dots())))
+            && notes.iter().any(|(_, note)| note.cause == REMOVAL && note.edits.covers(&self.edits_among(&self.dots())))
     }
 
     /// Returns whether anybody has written or moved anything inside. Defaults and migrations do not count.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use causal::Actor;
 
+use crate::kernel::journal::Journal;
 use crate::kernel::renaming::{Pairs, Renaming, after, old_side, push_pair};
 use crate::kernel::repair::{Address, Findings, Link};
 use crate::types::json::Json;
@@ -15,7 +16,7 @@ use crate::types::json::moves::follow::Load;
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::notes::{Arrival, Departure, LostMove, Motive, Stamp};
 use crate::types::json::places::{container_of, is_member};
-use crate::{Edit, Error};
+use crate::{DotStore as _, Edit, Error};
 
 pub(super) fn beats<A: Actor>(winner: &Move<A>, loser: &Move<A>) -> bool {
     // Two versions of a removed element may have no dot in common.
@@ -41,11 +42,15 @@ impl<A: Actor> Moves<'_, A> {
             }
             for loser in self.around(&winner.source) {
                 let Some(copy) = self.unmerged_copy(winner, loser, findings) else { continue };
-                let mut redirected = self.redirect(winner, loser, copy.clone());
+                let mut redirected = self.redirect(winner, loser, copy.clone(), &findings.journal);
                 let cargo = self.losing_cargo(&mut redirected, loser, target);
                 // A container that has moved without an element has an empty place for it, which nobody has removed.
                 if let (Some(Link::Item(id)), false) = (winner.source.last(), loser.source == winner.source) {
                     redirected.note.takes_all &= loser.carried.contains(id);
+                }
+                // The losing copy may bring characters that were inserted again.
+                if let Some(place) = self.state.place_at(target) {
+                    place.note_orders(target, findings);
                 }
                 self.remember_if_target_is_removed(&redirected, findings);
                 let load = Load { from: self.state.place_at(&copy), dots: &cargo, note: redirected.note.clone() };
@@ -54,7 +59,9 @@ impl<A: Actor> Moves<'_, A> {
                     root.hide(&copy)?;
                 }
                 // The author of a move whose copy is gone has moved the value on, or has removed it.
-                if loser.source == winner.source && !self.is_removed_by_itself(&copy, &findings.journal) {
+                let is_given_up = self.is_removed_by_itself(&copy, &findings.journal)
+                    || (self.is_discarded(&copy) && self.is_discarded(target));
+                if loser.source == winner.source && !is_given_up {
                     self.note_loss(root, loser, target)?;
                 }
                 return Ok(true);
@@ -86,7 +93,7 @@ impl<A: Actor> Moves<'_, A> {
     }
 
     /// Returns the winner's move as one from the loser's copy.
-    fn redirect(&self, winner: &Move<A>, loser: &Move<A>, copy: Address<A>) -> Move<A> {
+    fn redirect(&self, winner: &Move<A>, loser: &Move<A>, copy: Address<A>, journal: &Journal<A>) -> Move<A> {
         let to_copy = self.renaming(loser);
         let to_target = self.renaming(winner);
         let mut listed = old_side(&winner.note.names);
@@ -102,13 +109,20 @@ impl<A: Actor> Moves<'_, A> {
         let mut note = Departure::new(Stamp { key: winner.stamp().key ^ loser.stamp().key, ..winner.stamp().clone() });
         note.names = names;
         note.taken = to_copy.dots(if common.is_empty() { &winner.carried } else { &common });
-        note.is_of_removed = common.is_empty() || (self.at(&copy).is_empty() && self.is_discarded(&copy));
+        let has_moved_on = self.around(&copy).iter().any(|it| it.source == copy || overlaps(&it.carried, &note.taken));
+        note.is_of_removed = common.is_empty() || (!has_moved_on && self.is_discarded(&copy));
         // The journal may have an element that the winner has moved without, and must learn what was erased in it.
         if loser.source == winner.source
             && winner.has_vacated
             && self.state.place_at(&copy).is_some_and(Json::has_atoms)
         {
-            note.taken = to_copy.dots(&loser.carried);
+            let mut others = to_copy.dots(&loser.carried);
+            // One that has moved out follows its own move.
+            for removed in self.inside(&copy).iter().filter_map(|inner| journal.removed.get(&inner.source)) {
+                others = others.minus(&removed.contents.dots());
+            }
+            note.taken = to_copy.dots(&common);
+            note.taken.union(&others);
         }
         note.renamed_back = to_copy.dots(&winner.note.renamed_back);
         Move::new(copy, note)

@@ -45,6 +45,9 @@ impl<A: Actor> Observer<'_, A> {
         }
         let was_removed = is_absent && self.was_removed(element, outer);
         let is_remembered = is_absent && self.findings.journal.removed.contains_key(&self.address);
+        if outer.discarded_at.is_some_and(|depth| self.has_escaped(ours, depth)) {
+            scope.discarded_at = None;
+        }
         if (was_removed || is_remembered) && !ours.has_atoms() {
             scope.discarded_at.get_or_insert(self.address.len());
         }
@@ -86,6 +89,14 @@ impl<A: Actor> Observer<'_, A> {
             }
         }
         scope
+    }
+
+    /// Returns whether the removal of the container at a depth has dropped nothing of an element, which came later or had left.
+    fn has_escaped(&self, ours: &Json<A>, depth: usize) -> bool {
+        let (container, inner) = self.address.split_at(depth);
+        let Some(removed) = self.findings.journal.removed.get(container) else { return ours.has_atoms() };
+        ours.has_atoms()
+            || (ours.has_note(Kind::Moved) && removed.contents.place_at(inner).is_none_or(|it| it.cargo().is_empty()))
     }
 
     /// Returns whether an element that the state lacks was removed, and has not only moved, by itself or with a container.
@@ -133,6 +144,9 @@ impl<A: Actor> Observer<'_, A> {
         let Element { ours, theirs, .. } = *element;
         let live = ours.cargo();
         let seen = self.context_of(ours);
+        // The first removal of an element that has moved. What the state has seen of it, and no move has taken, was erased.
+        let has_moved = scope.discarded_at.is_none() && !ours.has_atoms() && self.moved_away().contains(element.id);
+        let seen_at_source = has_moved.then(|| self.merge.own.minus(self.moved_away()));
         let journal = &mut self.findings.journal;
         if ours.has_atoms() && !overlaps(&live, self.merge.gone()) {
             return;
@@ -144,6 +158,9 @@ impl<A: Actor> Observer<'_, A> {
         // An earlier removal has left its resets here.
         let is_rest = scope.discarded_at.is_some() && !journal.removed.contains_key(&self.address);
         let removed = journal.remember(&self.address, ours, &seen);
+        if let Some(seen) = seen_at_source {
+            removed.seen = seen;
+        }
         removed.dropped.union(dropped);
         removed.is_own |= self.merge.is_own_edit;
         // The same edit may have moved something out of it.

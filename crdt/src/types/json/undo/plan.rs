@@ -163,7 +163,7 @@ impl<A: Actor> Planner<'_, A> {
         };
         let mut anchors = held(&source);
         let mut tombstones =
-            source.part(&Layout::of(&source).with_anchors(removed.clone(), |_| false).minus(&source.dots()));
+            source.part(&Layout::of_source(&source).with_anchors(removed.clone(), |_| false).minus(&source.dots()));
         for renaming in &route.renamings {
             let names = renaming.dots(&anchors);
             tombstones = tombstones.renamed(&renaming.clone().with_anchors(anchors)).unwrap_or_default();

@@ -1,0 +1,52 @@
+//! The notes that open and resolve conflicts.
+
+use causal::{Actor, CausalContext, Dot, Hlc};
+
+use crate::types::json::Json;
+use crate::types::json::notes::{Kind, Note};
+
+/// A value that does not show as it was written, a move that has lost, or the resolution of either.
+#[derive(Clone)]
+pub(crate) struct ConflictNote<A> {
+    /// For a move: its id.
+    pub(crate) id: Dot<A>,
+    pub(crate) at: Hlc,
+    /// The key of the set or the move that has caused the conflict, or [`REMOVAL`].
+    pub(crate) cause: u64,
+    /// The edits that the cause had not seen.
+    pub(crate) edits: CausalContext<A>,
+    /// The [encoded](crate::types::json::conflicts::listed) value, as a replica had it before it merged the cause.
+    pub(crate) value: Vec<u8>,
+    /// See [`LostMove::agrees`](crate::types::json::moves::notes::LostMove::agrees).
+    pub(crate) agrees: bool,
+}
+
+/// The cause of a conflict whose value was removed or written anew.
+pub(crate) const REMOVAL: u64 = 0;
+
+impl<A: Actor> ConflictNote<A> {
+    pub(crate) fn into_note(self, kind: Kind) -> Note<A> {
+        Note {
+            dots: self.edits,
+            bytes: self.value,
+            len: self.agrees.into(),
+            ..Note::new(kind, self.id, self.at, self.cause)
+        }
+    }
+
+    /// Returns whether it is about the same cause as another, and about all its edits.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.cause == other.cause && self.edits.covers(&other.edits)
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the notes of one of the kinds `Listed`, `Overruled` and `Resolved` at this place, with their own dots.
+    pub(crate) fn conflict_notes(&self, kind: Kind) -> Vec<(&Dot<A>, ConflictNote<A>)> {
+        let mut all = Vec::new();
+        for (dot, Note { id, at, key, len, dots, bytes, .. }) in self.notes(&[kind]) {
+            all.push((dot, ConflictNote { id, at, cause: key, edits: dots, value: bytes, agrees: len > 0 }));
+        }
+        all
+    }
+}
