@@ -198,6 +198,8 @@ impl Core {
             self.drop_previous_owner(turn, partition, from);
         }
         let Some(local) = self.partitions.get_mut(partition) else { return };
+        // A returning node gets the clocks of all partitions at once, and requests queue behind them. More follow its pull.
+        let defers_pruning = is_behind && local.catch_up.may_be_stale;
         let is_idle = local.can_pull() && self.may_pull(partition);
         if note.ask {
             // The reply asks for none in return, which ends the exchange.
@@ -208,7 +210,9 @@ impl Core {
         }
 
         // This may be the last clock that the pruning of the log, or a move, has waited for.
-        self.transact_or_warn(turn, partition, |local, txn| local.advance_stability(txn));
+        if !defers_pruning {
+            self.transact_or_warn(turn, partition, |local, txn| local.advance_stability(txn));
+        }
         self.try_finish_move(turn, partition);
         self.queue_sweep_if_due(turn, &view, partition);
     }
