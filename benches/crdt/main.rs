@@ -4,13 +4,14 @@
 //! run. A word after `--` selects the groups whose names contain it.
 //!
 //! Values are nanoseconds per operation or bytes. Most times are the median of 15 rounds that alternate between this
-//! crate and the peer. The peer is the `crdts` crate, except as noted in the modules `stored` and `texts`.
+//! crate and the peer. The peer is the `crdts` crate, except as noted in the modules `stored`, `texts` and `trees`.
 //!
 //! Actors and elements are `u64`. Our times include building each edit's delta, except in `gcounter-inc`. The peer's
 //! include making and applying each operation. Neither includes preparing the inputs.
 
 mod stored;
 mod texts;
+mod trees;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
@@ -268,7 +269,7 @@ fn is_wanted(names: &str) -> bool {
 }
 
 fn main() {
-    let groups: [(&str, fn()); 16] = [
+    let groups: [(&str, fn()); 17] = [
         ("awset-add/1", || set_adds(1)),
         ("awset-add/100", || set_adds(100)),
         ("awset-heap-per-element", set_heap),
@@ -285,6 +286,7 @@ fn main() {
         ("text-updates", texts::text_updates),
         ("text-subscribed", texts::subscribed_text),
         ("durable-edit durable-file", texts::durable_text),
+        ("tree-move", trees::tree_move),
     ];
     groups.iter().filter(|(names, _)| is_wanted(names)).for_each(|(_, run)| run());
 }

@@ -42,7 +42,7 @@ fn peers(arguments: &[&str]) -> String {
 }
 
 /// Runs a peer and returns the median of each output column.
-fn medians<const COLUMNS: usize>(target: &str, peer: &str, rounds: usize) -> [f64; COLUMNS] {
+pub(crate) fn medians<const COLUMNS: usize>(target: &str, peer: &str, rounds: usize) -> [f64; COLUMNS] {
     let lines = peers(&[target, peer, &rounds.to_string()]);
     let rows: Vec<Vec<f64>> =
         lines.lines().map(|line| line.split(' ').map(|number| number.parse().expect("a number")).collect()).collect();

@@ -290,6 +290,7 @@ test("the siblings of an ignored member are not listed", async () => {
   hers.setOnline(true);
   await until(() => ann.allConflicts().length === 2);
   assert.deepEqual(ann.allConflicts({ ignore: ["updatedAt"] }).map((it) => it.path), [["title"]]);
+  for (const ignore of ["updatedAt", [1]]) assert.throws(() => ann.allConflicts({ ignore }), /must be an array of names/);
 });
 
 test("a pause or closing replaces a long log with a snapshot", async () => {

@@ -4,6 +4,7 @@
 //! peers trace                    the trace: "at deleted inserted" for each edit, ended by a zero byte
 //! peers seq-insert NAME ROUNDS   nanoseconds per insertion, a line for each round
 //! peers text-edit NAME ROUNDS    nanoseconds per edit, bytes of the file, microseconds to load it; a line for each round
+//! peers tree-move loro ROUNDS    nanoseconds per move in a tree with a subscriber, a line for each round
 //! ```
 //!
 //! The trace is from the automerge paper (Kleppmann, Beresford 2017): 259,778 single-character edits by one author,
@@ -14,16 +15,19 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use automerge::{AutoCommit, ObjType, ROOT, ReadDoc, transaction::Transactable};
 use diamond_types::list::{ListCRDT, encoding::ENCODE_FULL};
 use flate2::read::GzDecoder;
-use loro::{ExportMode, LoroDoc};
+use loro::{ExportMode, LoroDoc, LoroText, TreeID, TreeParentId};
 use yrs::updates::decoder::Decode;
 use yrs::{Array, Doc, GetString, ReadTxn, StateVector, Text as _, Transact, Update};
 
 const SEQ_INSERTS: usize = 20_000;
+const TREE_NODES: usize = 100_000;
+const TREE_MOVES: usize = 100;
 
 /// Position, characters deleted there, then text inserted there.
 struct Edit {
@@ -216,6 +220,34 @@ fn diamond_text_edit(edits: &[Edit]) -> TextRun {
     TextRun { edit, load, bytes: file.len(), text }
 }
 
+/// Moves leaves to the top level. Each inner node has ten children.
+fn loro_tree_move() -> Duration {
+    let doc = LoroDoc::new();
+    let tree = doc.get_tree("tree");
+    tree.enable_fractional_index(0);
+    let mut nodes = Vec::<TreeID>::new();
+    for index in 0..TREE_NODES {
+        let node = tree.create((index / 10).checked_sub(1).map(|parent| nodes[parent])).expect("the parent exists");
+        let text = tree.get_meta(node).and_then(|meta| meta.insert_container("text", LoroText::new()));
+        text.and_then(|text| text.insert(0, "line")).expect("the node exists");
+        nodes.push(node);
+    }
+    doc.commit();
+    let (sender, events) = mpsc::channel();
+    let _subscription = doc.subscribe_root(Arc::new(move |event| _ = sender.send(event.events.len())));
+    tree.create(TreeParentId::Root).expect("the top level exists");
+    doc.commit();
+    assert_eq!(events.try_iter().count(), 1);
+    let (time, ()) = timed(|| {
+        for node in &nodes[TREE_NODES - TREE_MOVES..] {
+            tree.mov_to(*node, TreeParentId::Root, 0).expect("the node exists");
+            doc.commit();
+            assert_eq!(events.try_iter().count(), 1);
+        }
+    });
+    time
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -252,6 +284,11 @@ fn main() {
                 println!("{each} {} {}", run.bytes, run.load.as_nanos() as f64 / 1_000.0);
             }
         }
-        _ => panic!("usage: peers trace | peers seq-insert NAME ROUNDS | peers text-edit NAME ROUNDS"),
+        ["tree-move", "loro", _] => {
+            for _ in 0..rounds() {
+                println!("{}", loro_tree_move().as_nanos() as f64 / TREE_MOVES as f64);
+            }
+        }
+        _ => panic!("usage: peers trace | peers seq-insert|text-edit|tree-move NAME ROUNDS"),
     }
 }

@@ -1,6 +1,6 @@
 //! Lists the conflicts of a [`Json`], and resolves them.
 
-use causal::{Actor, CausalContext, Dot};
+use causal::{Actor, CausalContext};
 use serde_json::{Value, json};
 
 use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};

@@ -207,3 +207,38 @@ fn device_that_has_only_read_leaves_a_missed_edit_to_the_writers() {
     assert_eq!((migrate(&mut reader), reader.unsent()), (false, 0));
     assert_eq!((migrate(&mut stale), stale.heading.to_string().as_str()), (true, "To Faro"));
 }
+
+type Texts = Durable<Map<String, Text>, Memory>;
+
+fn copy_title(texts: &mut Texts) -> bool {
+    texts.migrate("heading", |old, new| new.at("heading").push(&old.get("title").unwrap().to_string())).unwrap()
+}
+
+/// The title is "Porto".
+fn texts_of_0_4() -> Texts {
+    let mut texts = Texts::in_memory();
+    texts.merge(&crdt::State::load(include_bytes!("title-of-0.4.bin")).unwrap()).unwrap();
+    texts
+}
+
+#[test]
+fn equal_run_of_0_4_counts_once() {
+    let mut texts = texts_of_0_4();
+    copy_title(&mut texts);
+    texts.edit(|it| it.at("heading").remove(0..1)).unwrap();
+    texts.merge(&crdt::State::load(include_bytes!("heading-of-0.4.bin")).unwrap()).unwrap();
+    assert_eq!((copy_title(&mut texts), texts.get("heading").unwrap().to_string().as_str()), (false, "orto"));
+}
+
+/// 0.4.0 removes a result if another has more dots.
+#[test]
+fn shorter_result_that_wins_has_more_dots_than_the_loser() {
+    let [mut stale, mut current] = [texts_of_0_4(), texts_of_0_4()];
+    current.edit(|it| it.at("title").remove(2..5)).unwrap();
+    assert!(copy_title(&mut stale) && copy_title(&mut current));
+    sync(&mut stale, &mut current).unwrap();
+    let heading = stale.get("heading").unwrap();
+    let first = crdt::DotStore::dots(heading).dots().next().unwrap();
+    assert_eq!(heading.to_string(), "Po");
+    assert!(stale.state().context().contains(&causal::Dot::new(first.actor, first.counter + "Porto".len() as u64)));
+}
