@@ -360,7 +360,7 @@ where
         self.check(delta, false)?;
         if !delta.is_empty() {
             let wall_ms = (self.options.clock)();
-            self.observe_first_runs(delta);
+            self.observe_migrations(delta);
             self.store_own(delta, wall_ms)?;
             self.take(delta);
         }
@@ -602,7 +602,7 @@ where
                 (Advance::Jump(version), patch.delta)
             }
         };
-        self.observe_first_runs(&delta);
+        self.observe_migrations(&delta);
         self.history.record(step);
         self.take(&delta);
         Ok(())

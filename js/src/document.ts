@@ -337,12 +337,12 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * changed anything now. Call it at each start, and on a new device again after the first sync.
    *
    * Devices that run it concurrently have one effect, and the one that had seen more wins. If a sync brings an edit from before the
-   * migration, `change` is called again if it takes `old`, which is the value before the migration.
+   * migration, `change` is called again. For that it must declare `old`, the value before the migration, without a default.
    */
   migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void): Promise<boolean> {
     const run = (): boolean => {
       // A change that does not take `old` may have read the migrated value before this call.
-      if (change.length < 2 && this.#call<boolean>("migratesAgain", stringify(name)).result) return false;
+      if (change.length === 1 && this.#call<boolean>("migratesAgain", stringify(name)).result) return false;
       const response = this.#call("valueToMigrate", stringify(name));
       const old = response.blobs[0] && parse(response.blobs[0]);
       this.#announce(response);

@@ -63,6 +63,8 @@ pub(crate) struct Place<A> {
     pub(crate) shown: Shown,
     /// At least one dot of each unit.
     pub(crate) dots: Vec<Dot<A>>,
+    /// The first dots of the JSON arrays and texts inside which an edit has written.
+    pub(crate) extended: Vec<Dot<A>>,
 }
 
 /// A walk through the places of a store.
@@ -172,6 +174,17 @@ impl<A: ActorBytes> Units<A> {
         }
     }
 
+    /// See [`Place::extended`].
+    #[cfg(feature = "json")]
+    pub(crate) fn extended(&mut self, find: &dyn Fn() -> Vec<Dot<A>>) {
+        if let Task::ListPlaces(places) = &mut self.task {
+            let extended = find();
+            if !extended.is_empty() {
+                places.push(Place { shown: Shown::AsSiblings, dots: Vec::new(), extended });
+            }
+        }
+    }
+
     pub(crate) fn hidden(&mut self, dots: &CausalContext<A>) {
         if let Task::ListInput(input) = &mut self.task {
             input.hidden.union(dots);
@@ -199,7 +212,7 @@ impl<A: ActorBytes> Units<A> {
         match &mut self.task {
             Task::Name(naming) => naming.name(store, dots, self.path, self.tag),
             Task::ListPlaces(places) => {
-                let mut place = Place { shown, dots: Vec::new() };
+                let mut place = Place { shown, dots: Vec::new(), extended: Vec::new() };
                 for (actor, run) in migrated_runs(dots) {
                     // The reset of a counter is no rival.
                     if shown != Shown::AsSum || store.part(&collect(|visit| visit(actor, run))).holds_values() {

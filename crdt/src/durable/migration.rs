@@ -4,6 +4,7 @@
 //! that differ. If all have [missed an edit](upkeep), the migration runs again on a [basis].
 
 mod basis;
+mod edited;
 mod records;
 mod rerun;
 mod rivals;
@@ -91,7 +92,7 @@ where
     /// there are any. The empty path stands for edits that have no place, such as removals.
     ///
     /// A call of [`Self::migrate`] usually migrates them. It cannot if this replica no longer has the object from before the
-    /// migration, if its `change` fails on that, or if a new result would bring back what has been deleted from a migrated text or list.
+    /// migration, if its `change` fails on that, or if a new result would bring back what has been deleted from a migrated `Text` or `List`.
     #[must_use]
     pub fn unmigrated(&self, name: &str) -> Vec<Vec<PathSegment>> {
         let missed = self.migration(id_of(name)).missed();

@@ -94,6 +94,8 @@ pub struct Findings<A: Actor> {
     pub(crate) emptied: Vec<Address<A>>,
     /// The dots that runs of migrations have read and removed.
     pub(crate) migrated: CausalContext<A>,
+    /// The results of migrations that the next delta removes, although they have been edited.
+    pub(crate) edited_losers: CausalContext<A>,
     pub(crate) journal: Journal<A>,
     /// For each move: the dots at its source that it had not seen.
     pub(crate) unseen: Vec<(Dot<A>, CausalContext<A>)>,
@@ -118,6 +120,7 @@ impl<A: Actor> Default for Findings<A> {
             removed_elements: Vec::new(),
             emptied: Vec::new(),
             migrated: CausalContext::new(),
+            edited_losers: CausalContext::new(),
             journal: Journal::default(),
             unseen: Vec::new(),
             displaced: Vec::new(),

@@ -357,6 +357,19 @@ impl Migration {
         migration
     }
 
+    pub(super) fn all<A: ActorBytes + From<ActorId>>(context: &CausalContext<A>) -> Vec<Self> {
+        Self::ids(context).into_iter().map(|id| Self::read(id, context)).collect()
+    }
+
+    /// Returns the units of all runs, without those that have lost.
+    pub(super) fn standing_units(&self) -> Numbers {
+        let mut units = Numbers::new();
+        for run in &self.runs {
+            units.union(&run.units);
+        }
+        units.minus(&self.lost)
+    }
+
     /// Returns whether none of a run's units has lost.
     pub(super) fn is_intact(&self, run: &Run) -> bool {
         run.units.intersection(&self.lost).is_empty()

@@ -6,6 +6,7 @@ use crate::bytes::units::{Shown, Units};
 use crate::durable::Durable;
 use crate::durable::defaults::draft;
 use crate::durable::migration::basis::{Basis, REPAIRER, merged};
+use crate::durable::migration::edited::Edited;
 use crate::durable::migration::records::{Migration, NOBODY, Numbers, Run, UnitTags, number_of_dot, unit_dots};
 use crate::durable::migration::siblings::Selection;
 use crate::kernel::runs::{collect, overlap};
@@ -100,21 +101,22 @@ where
     fn replaces_edited_unit(&self, id: ActorId, run: &Run) -> bool {
         let live = self.state().dots();
         let tags = UnitTags::read(self.state().context());
-        let migration = self.migration(id);
-        let mut units = Numbers::new();
-        for other in &migration.runs {
-            units.union(&other.units.minus(&run.units).minus(&migration.lost));
+        let migrations = Migration::all(self.state().context());
+        let replaced = unit_dots::<A>(&id.into(), &self.migration(id).standing_units().minus(&run.units));
+        let edited = Edited::of(&**self.state(), &migrations);
+        if edited.others.iter().any(|(_, first)| replaced.contains(first)) {
+            return true;
         }
         let mut consumed = Numbers::new();
-        for later in Migration::ids(self.state().context()).into_iter().flat_map(|id| self.migration(id).runs) {
+        for later in migrations.iter().flat_map(|migration| &migration.runs) {
             consumed.union(&later.removed);
         }
-        for (actor, unit) in unit_dots::<A>(&id.into(), &units).runs() {
-            let (is_whole, has_rest) = overlap(&live, actor, unit);
+        for (actor, unit) in replaced.runs() {
+            let (_, has_rest) = overlap(&live, actor, unit);
             // A unit also goes with its record when that moves, and when a later migration reads it.
             let may_have_left = tags.of(unit.first).is_some()
                 || consumed.contains(&number_of_dot(&Dot::new(actor.clone(), unit.first)));
-            if !is_whole && unit.last > unit.first && (has_rest || !may_have_left) {
+            if !has_rest && unit.last > unit.first && !may_have_left {
                 return true;
             }
         }

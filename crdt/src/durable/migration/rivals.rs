@@ -1,7 +1,8 @@
 //! Chooses between the results of concurrent runs of a migration.
 //!
 //! A run loses to one that had seen all that it had. If each had seen an edit that the other had not, both results stay until
-//! the migration runs again, except in a counter, and in a text or list whose source still exists.
+//! the migration runs again, except in a counter, and in a text or list whose source still exists. A JSON array or text
+//! that has been [edited](super::edited) stays too, as a sibling.
 //!
 //! 0.4.0 has recorded no runs, and its devices keep the unit with the most dots. So a winner gets more dots than its losers.
 
@@ -11,6 +12,7 @@ use causal::{ActorBytes, ActorId, CausalContext, Dot, Run as Interval};
 
 use crate::StoreBytes;
 use crate::bytes::units::{FIRST_SYNCED, Place, Shown, Units, mark_of, migrated_runs};
+use crate::durable::migration::edited::Edited;
 use crate::durable::migration::records::{Migration, Run, UnitTags, unit_dots};
 use crate::kernel::renaming::FIRST_DERIVED;
 use crate::kernel::runs::{collect, overlap};
@@ -40,6 +42,7 @@ struct Rival<'r, A> {
 struct Judge<'j, A> {
     context: &'j CausalContext<A>,
     live: CausalContext<A>,
+    edited: CausalContext<A>,
     verdict: Verdict<A>,
 }
 
@@ -50,14 +53,13 @@ where
     S: StoreBytes<Actor = A>,
 {
     let verdict = Verdict { losers: CausalContext::new(), records: CausalContext::new() };
-    let migrations: Vec<Migration> =
-        Migration::ids(context).into_iter().map(|id| Migration::read(id, context)).collect();
+    let migrations = Migration::all(context);
     let has_rivals = migrations.iter().any(|it| it.runs.iter().any(|run| run.units != it.runs[0].units));
     let units = units_by_counter(&migrations, context);
     if !has_rivals && units.values().all(|unit| unit.origin.is_some()) {
         return verdict;
     }
-    let mut judge = Judge { context, live: store.dots(), verdict };
+    let mut judge = Judge { context, live: store.dots(), edited: Edited::of(store, &migrations).siblings, verdict };
     for migration in &migrations {
         judge.remove_outdated_runs(migration);
     }
@@ -102,7 +104,7 @@ impl<A: ActorBytes + From<ActorId>> Judge<'_, A> {
         let actor = A::from(migration.id);
         let tags = UnitTags::read(self.context);
         let mut outdated = CausalContext::new();
-        let mut current = CausalContext::new();
+        let mut current = self.edited.clone();
         for (index, run) in migration.runs.iter().enumerate() {
             let units = unit_dots(&actor, &run.units);
             let first_rival = if migration.is_intact(run) { index + 1 } else { 0 };
@@ -143,7 +145,8 @@ impl<A: ActorBytes + From<ActorId>> Judge<'_, A> {
                 }
             }
             for rival in rivals.iter().filter(|rival| rival.is_live) {
-                if rivals.iter().any(|other| self.beats(other, rival, place.shown)) {
+                let is_edited = self.edited.contains(&Dot::new(rival.actor.clone(), rival.unit.counters.first));
+                if !is_edited && rivals.iter().any(|other| self.beats(other, rival, place.shown)) {
                     self.verdict.losers.insert_run(rival.actor.clone(), rival.unit.counters);
                     self.verdict.records.insert(mark_of(&rival.unit.actor, rival.unit.counters.first));
                 }

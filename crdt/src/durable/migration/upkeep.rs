@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use causal::{ActorBytes, ActorId, CausalContext};
 
-use crate::bytes::units::migrated_runs;
+use crate::bytes::units::{mark_of, migrated_runs};
 use crate::durable::defaults::draft;
 use crate::durable::migration::basis::{Basis, merged};
-use crate::durable::migration::records::{Migration, Numbers, Table, edits_of, number_of_change, write_set};
+use crate::durable::migration::edited::Edited;
+use crate::durable::migration::records::{
+    Migration, Numbers, Table, edits_of, number_of_change, number_of_dot, write_set,
+};
 use crate::durable::migration::{marker_of, rivals};
 use crate::durable::{Durable, Source};
 use crate::sync::history::Version;
@@ -88,8 +91,26 @@ where
         self.migrations.is_done = false;
     }
 
-    /// Notes this replica's edits before it merges the first run of a migration.
-    pub(in crate::durable) fn observe_first_runs(&mut self, delta: &Delta<S>) {
+    /// Lists the edits of the results that are about to lose by these marks. Another replica may have judged without them.
+    fn note_edited_losers(&mut self, marks: &CausalContext<A>) {
+        let edited = Edited::of(&**self.state(), &Migration::all(self.state().context()));
+        for (actor, unit) in edited.siblings.runs().filter(|(actor, unit)| marks.contains(&mark_of(*actor, unit.first)))
+        {
+            self.replica.findings.edited_losers.insert_run(actor.clone(), unit);
+        }
+        for (id, first) in edited.others {
+            if marks.contains(&mark_of(&first.actor, first.counter)) {
+                self.note_earlier(id, &Numbers::new().with(number_of_dot(&first)));
+            }
+        }
+    }
+
+    /// Notes this replica's edits before it merges the first run of a migration, or the verdict on some.
+    pub(in crate::durable) fn observe_migrations(&mut self, delta: &Delta<S>) {
+        let upkeep = Table::Upkeep.read(delta.context());
+        if !upkeep.is_empty() && !Table::Upkeep.read(self.state().context()).covers(&upkeep) {
+            self.note_edited_losers(delta.context());
+        }
         for id in Migration::ids(delta.context()) {
             let context = self.state().context();
             if context.contains(&marker_of(id)) || self.migrations.idle.contains(&id) {
@@ -193,8 +214,11 @@ where
         for id in self.ids_of_bases() {
             self.update_basis(id);
         }
+        let mut verdict = rivals::judge(&**self.state(), self.state().context());
+        if !verdict.losers.is_empty() {
+            self.note_edited_losers(&verdict.records);
+        }
         let state = self.state();
-        let mut verdict = rivals::judge(&**state, state.context());
         for (id, edits) in &self.migrations.earlier {
             let migration = Migration::read(*id, state.context());
             let news = edits.minus(&migration.earlier);

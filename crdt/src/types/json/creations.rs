@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::kernel::renaming::FIRST_DEFAULT;
 use crate::types::json::atom::Atom;
-use crate::types::json::{Atoms, INITIAL, Json};
+use crate::types::json::{Atoms, INITIAL, Json, MIGRATED};
 use crate::{DotSet, DotStore as _, List, Text};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -290,6 +290,25 @@ impl<A: Actor> Json<A> {
             siblings.insert(if shows { 0 } else { siblings.len() }, dots.with(dot.clone()));
         }
         siblings
+    }
+
+    /// Returns the first atoms of the creations of migrations inside which an edit has written.
+    pub(super) fn extended_results(&self) -> Vec<Dot<A>> {
+        let Some(fields) = self.fields.open() else { return Vec::new() };
+        let results = |kind| creations(&fields.atoms, kind).into_iter().filter(|it| it.at == MIGRATED);
+        let mut extended = Vec::new();
+        for array in results(&Atom::Array) {
+            let list = fields.array.or_empty();
+            if list.all_elements().any(|(present, it)| array.offset_of_element(present).is_some() && it.has_edits()) {
+                extended.push(array.first_atom);
+            }
+        }
+        for text in results(&Atom::Text) {
+            if !fields.text.or_empty().characters().is_intact(&text.first(), text.len() as usize) && self.has_edits() {
+                extended.push(text.first_atom);
+            }
+        }
+        extended
     }
 
     /// Returns the values of the losing creations of a kind.

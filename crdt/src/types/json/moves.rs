@@ -8,9 +8,10 @@
 //! 1. Bob's edit names the card's old place. After the merge his title is there, in an element that does not show, and the
 //!    copy in `done` still has the old title.
 //! 2. Just before that merge, the replica has [observed](super::observe) that Bob has erased a dot which Ann has copied.
-//! 3. A repair then [takes the new title along](follow), and [erases the copy](erasures) of the old one.
+//! 3. Before it shows the result, it makes a [repair](graph::Moves::repair): an edit of its own that [takes the new title
+//!    along](follow), and [erases the copy](erasures) of the old one. Other replicas may make the same, which counts once.
 //!
-//! The same two steps merge [concurrent moves](rivals) of one card. A [removal](removals) hides the card at its destination too.
+//! Observing and repairing also merge [concurrent moves](rivals) of one card. A [removal](removals) hides the card at its destination too.
 //! `tests/all/records/specification.rs` says what the result must be.
 
 mod erasures;
@@ -46,7 +47,7 @@ struct Reason {
 /// A value that has left its place.
 pub(crate) enum Parcel<A: Actor> {
     Copy(Box<Copy<A>>, Box<Arrival<A>>),
-    /// The type of actor allows no repairs, so the value is written anew.
+    /// The value is written anew, because the edit is a migration or its type of actor allows no repairs.
     Plain(Box<Json<A>>),
 }
 
@@ -56,6 +57,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// `to` ends in a key, whose value is replaced, or in the element before which it goes. An index one past the last
     /// appends. Both paths name places as they are before the move. Of concurrent moves of one value the latest wins, and one
     /// that would close a cycle is undone. Those that lose are [conflicts](Json::all_conflicts). O(size of the value).
+    ///
+    /// In a [migration](crate::Durable::migrate) it is a removal and a set, and concurrent edits make that run again.
     ///
     /// ```
     /// use crdt::prelude::*;

@@ -155,6 +155,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             self.our_notes(ours, theirs, scope);
             if !scope.is_away {
                 self.replaced_text(ours, theirs);
+                self.replaced_result(ours, theirs);
             }
         }
         let nothing = Json::default();
@@ -320,6 +321,19 @@ impl<'o, A: Actor> Observer<'o, A> {
             if !edits.is_empty() {
                 self.list(theirs, Some((dot, guess.key)), edits);
             }
+        }
+    }
+
+    /// Notes an array or a text whole if it has been edited, and the result of another run of a migration replaces it.
+    fn replaced_result(&mut self, ours: &Json<A>, theirs: &Json<A>) {
+        let losers = &self.findings.edited_losers;
+        if losers.is_empty() || !overlaps(&ours.atom_dots(), losers) {
+            return;
+        }
+        if let Some(winner) =
+            ours.fields.atoms.dots().chain(theirs.fields.atoms.dots()).find(|dot| !losers.contains(dot))
+        {
+            self.list(ours, Some((winner, winner.counter)), CausalContext::new());
         }
     }
 

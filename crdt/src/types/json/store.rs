@@ -506,6 +506,7 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
         if walk.prepares_events() {
             return;
         }
+        walk.extended(&|| self.extended_results());
         if walk.lists_input() && self.has_rivals() {
             walk.siblings(self.dots_of_siblings());
         }

@@ -133,7 +133,7 @@ fn pair(value: &Value) -> [Durable<Json, crdt::Memory>; 2] {
 }
 
 #[test]
-fn missed_edit_stays_listed_if_a_new_result_would_bring_back_a_deleted_element() {
+fn new_result_is_a_sibling_if_it_would_bring_back_a_deleted_element() {
     let split = |old: &Json, root: &mut Edit<'_, Json>| {
         root.key("tags").set(Value::from_iter(old.to_value()["words"].as_str().unwrap().split(' ')))
     };
@@ -146,9 +146,9 @@ fn missed_edit_stays_listed_if_a_new_result_would_bring_back_a_deleted_element()
         }
         sync(&mut a, &mut b).unwrap();
         assert_eq!(a.unmigrated("tags"), [[PathSegment::Name("words".into())]]);
-        assert_eq!(a.migrate("tags", split), Ok(!deletes));
+        assert_eq!(a.migrate("tags", split), Ok(true));
         assert_eq!(a.to_value()["tags"], if deletes { json!(["green"]) } else { json!(["red", "green", "blue"]) });
-        assert_eq!(a.unmigrated("tags").len(), usize::from(deletes));
+        assert_eq!((a.unmigrated("tags").len(), a.all_conflicts().len()), (0, usize::from(deletes)));
     }
 }
 
@@ -252,5 +252,49 @@ fn edit_in_a_renamed_array_is_migrated_unless_its_element_was_removed() {
         let listed = Vec::from_iter(a.all_conflicts().into_iter().map(|it| it.values[1].clone()));
         let expected = if removes { (json!({"items": []}), vec![card]) } else { (json!({"items": [card]}), vec![]) };
         assert_eq!((a.to_value(), listed), expected);
+    }
+}
+
+#[test]
+fn edited_result_that_loses_is_a_conflict_whoever_judges_it() {
+    type Change = fn(&mut Edit<'_, Json>) -> Result<(), EditError>;
+    let rename = |old: &Json, root: &mut Edit<'_, Json>| {
+        root.key("items").set(old.to_value()["tasks"].clone())?;
+        root.key("text").set_text(old.to_value()["note"].as_str().unwrap())?;
+        root.remove("tasks").and(root.remove("note"))
+    };
+    let changes: [(&str, Change); 5] = [
+        ("items", |it| it.array().remove(1)),
+        ("items", |it| it.index(1)?.key("title").set("mine")),
+        ("items", |it| it.index(1)?.key("done").set(true)),
+        ("text", |it| it.text().remove(0..2)),
+        ("text", |it| it.text().insert(2, "big ")),
+    ];
+    for seed in 0..20 {
+        let (member, change) = changes[seed / 4];
+        let is_judged_without_edit = seed % 4 > 1;
+        let mut devices = Devices::new(seed as u64, 3);
+        let tasks = json!([{"id": 0, "title": "draft"}, {"id": 1, "title": "draft"}]);
+        devices.edit(0, &|root| root.set(json!({"tasks": tasks, "note": "a plan"})));
+        devices.sync([0, 1]);
+        devices.migrate(0, "rename", &rename);
+        devices.sync([0, 2]);
+        devices.edit(0, &|root| change(&mut root.key(member)));
+        devices.edit(1, &|root| {
+            root.key("tasks").index(0)?.key("title").set("final").and(root.key("note").set("a plan!"))
+        });
+        devices.migrate(1, "rename", &rename);
+        let both = [0, 1].map(|who| devices.json(who).to_value()[member].clone());
+        if is_judged_without_edit {
+            devices.sync([1, 2]);
+        }
+        devices.sync([0, 1]);
+        let conflicts = devices.json(1).all_conflicts();
+        let is_listed = conflicts.iter().any(|it| it.values.len() > 1 && it.values.contains(&both[0]));
+        assert!(is_listed, "seed {seed}: {conflicts:?}");
+        // Through a node, the other device may judge before the edit is uploaded.
+        if seed % 4 == 0 {
+            assert_eq!(Vec::from_iter(conflicts.into_iter().map(|it| it.values)), [both], "seed {seed}");
+        }
     }
 }

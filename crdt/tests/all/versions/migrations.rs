@@ -242,3 +242,14 @@ fn shorter_result_that_wins_has_more_dots_than_the_loser() {
     assert_eq!(heading.to_string(), "Po");
     assert!(stale.state().context().contains(&causal::Dot::new(first.actor, first.counter + "Porto".len() as u64)));
 }
+
+#[test]
+fn deletion_from_a_text_that_loses_is_listed() {
+    let [mut stale, mut current] = [texts_of_0_4(), texts_of_0_4()];
+    current.edit(|it| it.at("title").push(" Santo")).unwrap();
+    assert!(copy_title(&mut stale) && copy_title(&mut current));
+    stale.edit(|it| it.at("heading").remove(0..1)).unwrap();
+    sync(&mut stale, &mut current).unwrap();
+    assert_eq!(current.get("heading").unwrap().to_string(), "Porto Santo");
+    assert_eq!((copy_title(&mut current), current.unmigrated("heading")), (false, vec![vec![]]));
+}

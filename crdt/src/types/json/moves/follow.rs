@@ -147,7 +147,8 @@ impl<A: Actor> Moves<'_, A> {
         })
     }
 
-    /// The way ends with the first move that repeats.
+    /// Follows a moved value through its later moves, up to the first that repeats. The value is still at the source of a move
+    /// that it has not followed yet. Returns `None` if the note at the first destination is missing.
     pub(super) fn way(&self, first: &Move<A>, findings: &Findings<A>) -> Option<Way<'_, A>> {
         let mut address = self.destination(first.id())?.clone();
         let mut dots = self.trace(first, &first.note.taken);
@@ -228,14 +229,16 @@ impl<A: Actor> Moves<'_, A> {
         let source = load.from.unwrap_or(&nothing);
         let renaming = self.renaming(it);
         let layout = Layout::of(source);
+        // The target needs the dots, and the tombstones that they are anchored on.
         let mut needed = layout.with_anchors(load.dots.clone(), |anchor| self.seen.contains(&renaming.dot(anchor)));
         let staying = source.dots().minus(load.dots);
         // A removal leaves the contents alone, so its resets of counters stay behind.
         if source.has_atoms() || !self.is_emptied(it, findings) {
             needed = needed.minus(&source.resets_in_elements());
-            // The id of an element that stays is the dot of its presence.
+            // Edits in removed elements need the ids of those. An id that comes without its contents counts as removed there,
+            // so the ids of the elements that stay are left out.
             let mut removed_ids = layout.ids.minus(&staying);
-            // So is that of an element which a rival has taken, and which will come from that one's copy.
+            // So are those of the elements which a rival has taken. They will come from that one's copy.
             for rival in self.at(&it.source).iter().filter(|rival| rival.id() != it.id()) {
                 removed_ids = removed_ids.minus(&rival.carried);
             }

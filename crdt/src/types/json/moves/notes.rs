@@ -86,7 +86,7 @@ pub(crate) struct Departure<A> {
     pub(crate) names: Pairs<A>,
     /// Whether all concurrent edits at the source follow. They do not if a member holds another value too.
     pub(crate) takes_all: bool,
-    /// Whether the source had been removed, so that the dots come from a [journal](crate::kernel::journal).
+    /// Whether the source had been removed or never had the dots, so that only a [journal](crate::kernel::journal) can have them.
     pub(crate) is_of_removed: bool,
     /// The ids of the moves for which the value has made way at a member.
     pub(crate) displaced_by: CausalContext<A>,
