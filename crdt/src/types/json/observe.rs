@@ -63,6 +63,9 @@ impl<'o, A: Actor> Side<'o, A> {
                         all.insert(id.clone());
                     }
                 }
+                for shifted in place.shifted() {
+                    all.union(&shifted.replaced);
+                }
                 for note in place.reinsertions() {
                     all.union(&note.replaced);
                 }

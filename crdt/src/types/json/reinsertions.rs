@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
-use crate::kernel::renaming::{Pairs, after, old_side};
+use crate::kernel::renaming::{Pairs, after, old_side, push_pair};
 use crate::kernel::repair::Address;
 use crate::types::json::Json;
 use crate::types::json::moves::graph::{Dots, overlaps};
@@ -127,10 +127,10 @@ impl<A: Actor> Json<A> {
         meets
     }
 
-    /// Returns the characters that show although a later copy of them does.
-    fn duplicates(&self, notes: &[Reinsertion<A>], originals: &Originals<A>) -> Dots<A> {
+    /// Returns the characters that show although a later copy of them does, each with that copy.
+    fn duplicates(&self, notes: &[Reinsertion<A>], originals: &Originals<A>) -> Pairs<A> {
         let mut latest = BTreeMap::<&Dot<A>, Dot<A>>::new();
-        let mut duplicates = Dots::new();
+        let mut duplicates = Pairs::new();
         for (_, copy) in notes.iter().flat_map(|note| each_pair(&note.copies)) {
             if !self.is_text() || !self.is_visible(&copy) {
                 continue;
@@ -138,7 +138,7 @@ impl<A: Actor> Json<A> {
             let original = &originals.0[&copy];
             let earlier = latest.insert(original, copy.clone()).unwrap_or_else(|| original.clone());
             if earlier != copy && self.is_visible(&earlier) {
-                duplicates.insert(earlier);
+                push_pair(&mut duplicates, earlier, 1, copy);
             }
         }
         duplicates
@@ -221,7 +221,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let duplicates = place.duplicates(&notes, &originals);
             if !duplicates.is_empty() {
                 self.at_address(&address, &mut |text| {
-                    text.replace_characters(place, duplicates.clone(), Pairs::new())
+                    text.note_shifted(duplicates.clone())?;
+                    text.replace_characters(place, old_side(&duplicates), Pairs::new())
                 })?;
                 return Ok(true);
             }
@@ -246,6 +247,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             });
         }
         if place.is_text() {
+            self.note_shifted(copies.clone())?;
             self.replace_characters(place, old_side(&copies), copies)
         } else {
             self.note_reinsertion(copies, Dots::new())

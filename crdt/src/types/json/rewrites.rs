@@ -50,6 +50,6 @@ impl<A: Actor> Rewrite<A> {
 
 impl<A: Actor> Json<A> {
     pub(super) fn rewrites(&self) -> Vec<Rewrite<A>> {
-        self.notes(&[Kind::Kept]).into_iter().map(|(_, note)| Rewrite::of(note)).collect()
+        self.notes(&[Kind::Kept]).into_iter().map(|(_, note)| Rewrite::of(note)).chain(self.shifted()).collect()
     }
 }

@@ -98,6 +98,7 @@ impl Devices {
             unreachable!("an odd seed has a node")
         };
         node.sync(device);
+        assert_eq!(device.status(), Status::Synced);
     }
 
     pub(crate) fn sync(&mut self, pair: [usize; 2]) {

@@ -294,7 +294,10 @@ fn edited_result_that_loses_is_a_conflict_whoever_judges_it() {
         assert!(is_listed, "seed {seed}: {conflicts:?}");
         // Through a node, the other device may judge before the edit is uploaded.
         if seed % 4 == 0 {
-            assert_eq!(Vec::from_iter(conflicts.into_iter().map(|it| it.values)), [both], "seed {seed}");
+            let [conflict] = &conflicts[..] else { panic!("seed {seed}: {conflicts:?}") };
+            // What was typed later shows in each sibling of a text.
+            let other = conflict.values[1].to_string().replace("big ", "");
+            assert_eq!((&conflict.values[0], other), (&both[0], both[1].to_string()), "seed {seed}");
         }
     }
 }

@@ -11,7 +11,9 @@ use crate::hub::message::{Change, Up, Version};
 use crate::hub::note::Note;
 use crate::hub::problem::Problem;
 use crate::hub::rebase::Ours;
+use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED};
 use crate::kernel::repair::Findings;
+use crate::kernel::twins::held;
 use crate::{Delta, Patch, State, Storage, SyncError};
 
 impl<C: Synced> Link<C> {
@@ -63,6 +65,15 @@ impl<T: Storage, C: Content> Device<T, C> {
         let mut merged = state.clone();
         merged.take(&patch.delta);
         !merged.has_anchors_of(&state.part(&only_ours), &CausalContext::new())
+    }
+
+    /// Returns whether an unsent change has taken edits along a move. The node checks their anchors while those still show,
+    /// and so may find them swapped although they are adjacent tombstones here.
+    pub(super) fn has_unsent_followers(&self) -> bool {
+        let mut deltas = self.unsent_changes().into_iter().filter_map(|it| Delta::<C>::from_own_bytes(&it.delta).ok());
+        deltas.any(|delta| {
+            held(delta.touched()).runs().any(|(_, run)| (FIRST_DERIVED..FIRST_MIGRATED).contains(&run.first))
+        })
     }
 
     /// Returns whether an unsent change has anchors that no node will accept. An insert that follows a move can find its two

@@ -2,13 +2,15 @@
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
-use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming};
+use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming, old_side};
 use crate::types::json::Json;
 use crate::types::json::notes::{Kind, Note};
+use crate::types::json::rewrites::Rewrite;
 use crate::{Edit, Error};
 
-/// The key of a note that only gives the rank of an element which has followed its container.
-const INHERITED: u64 = 0;
+/// The key of a note that stays at its place, and belongs to no move. It has an [inherited rank](Edit::inherit_rank), or
+/// [shifted characters](Json::shifted).
+const NO_MOVE: u64 = 0;
 
 /// Orders the moves of one value: by the number of times that it had come back from a removal, and then by time.
 ///
@@ -180,7 +182,7 @@ impl<A: Actor> Json<A> {
     pub(crate) fn departures(&self) -> Vec<(&Dot<A>, Departure<A>)> {
         self.notes(&[Kind::Moved, Kind::Followed])
             .into_iter()
-            .filter(|(_, note)| note.key != INHERITED)
+            .filter(|(_, note)| note.key != NO_MOVE)
             .map(|(dot, note)| (dot, Departure::of(note)))
             .collect()
     }
@@ -206,6 +208,21 @@ impl<A: Actor> Json<A> {
         lost
     }
 
+    /// Returns the characters that repairs have replaced by copies here. The text may have moved on since.
+    pub(in crate::types::json) fn shifted(&self) -> Vec<Rewrite<A>> {
+        let mut all = Vec::new();
+        for (_, note) in self.notes(&[Kind::Followed]) {
+            if note.key == NO_MOVE && !note.pairs.is_empty() {
+                all.push(Rewrite {
+                    replaced: old_side(&note.pairs),
+                    names: note.pairs,
+                    ..Rewrite::new(1, CausalContext::new())
+                });
+            }
+        }
+        all
+    }
+
     /// Returns whether an edit has dismissed a lost move of this value.
     pub(crate) fn has_dismissed(&self, lost: &Stamp<A>) -> bool {
         self.conflict_notes(Kind::Resolved).iter().any(|(_, note)| note.cause == lost.key && !note.agrees)
@@ -214,7 +231,7 @@ impl<A: Actor> Json<A> {
     /// Returns the rank of the move that has brought the value here.
     pub(crate) fn arrival_rank(&self) -> Rank {
         let mut notes = self.notes(&[Kind::Arrived, Kind::Followed]);
-        notes.retain(|(_, note)| note.kind == Kind::Arrived || note.key == INHERITED);
+        notes.retain(|(_, note)| note.kind == Kind::Arrived || note.key == NO_MOVE);
         notes.iter().map(|(_, note)| Rank(note.at.0)).max().unwrap_or_default()
     }
 
@@ -225,9 +242,15 @@ impl<A: Actor> Json<A> {
 }
 
 impl<A: Actor> Edit<'_, Json<A>> {
+    /// Notes that characters were replaced by copies. A concurrent erasure of them passes this place on its way to those.
+    pub(crate) fn note_shifted(&mut self, copies: Pairs<A>) -> Result<(), Error<A>> {
+        let Some(note) = self.new_note(Kind::Followed)? else { return Ok(()) };
+        self.put_note(&Note { at: Hlc(0), key: NO_MOVE, pairs: copies, ..note })
+    }
+
     /// Notes the rank that this element had before it came here with its container.
     pub(crate) fn inherit_rank(&mut self, rank: Rank) -> Result<(), Error<A>> {
         let Some(note) = self.new_note(Kind::Followed)? else { return Ok(()) };
-        self.put_note(&Note { at: Hlc(rank.0), key: INHERITED, ..note })
+        self.put_note(&Note { at: Hlc(rank.0), key: NO_MOVE, ..note })
     }
 }

@@ -104,11 +104,16 @@ impl<A: Actor> Moves<'_, A> {
                 push_pair(&mut names, after(&copied, piece.counter - old.counter), len, new);
             }
         }
-        let common = winner.carried.intersection(&loser.carried);
+        // A third move that has lost may have brought some of the winner's dots to the copy.
+        let claimed = to_copy.dots(&winner.carried);
+        let mut common = to_copy.dots(&winner.carried.intersection(&loser.carried));
+        if !common.is_empty() {
+            common.union(&claimed.intersection(&self.brought_by(loser)));
+        }
         // Derived names combine their keys by XOR. So this key undoes the loser's, and applies the winner's.
         let mut note = Departure::new(Stamp { key: winner.stamp().key ^ loser.stamp().key, ..winner.stamp().clone() });
         note.names = names;
-        note.taken = to_copy.dots(if common.is_empty() { &winner.carried } else { &common });
+        note.taken = if common.is_empty() { claimed } else { common.clone() };
         let has_moved_on = self.around(&copy).iter().any(|it| it.source == copy || overlaps(&it.carried, &note.taken));
         note.is_of_removed = common.is_empty() || (!has_moved_on && self.is_discarded(&copy));
         // The journal may have an element that the winner has moved without, and must learn what was erased in it.
@@ -121,7 +126,7 @@ impl<A: Actor> Moves<'_, A> {
             for removed in self.inside(&copy).iter().filter_map(|inner| journal.removed.get(&inner.source)) {
                 others = others.minus(&removed.contents.dots());
             }
-            note.taken = to_copy.dots(&common);
+            note.taken = common;
             note.taken.union(&others);
         }
         note.renamed_back = to_copy.dots(&winner.note.renamed_back);
