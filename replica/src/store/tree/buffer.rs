@@ -1,0 +1,221 @@
+//! The records of one [node](super::node), back to back in one allocation.
+//!
+//! The cells of a key have long paths that differ only at their ends. So a record can take the start of its path, its *stem*, from
+//! an earlier record that has its whole path. A removed record stays in the buffer until the node is packed, so stems stay valid.
+//!
+//! ```text
+//! record = stem_len:8 suffix_len:8 value_len:9 stem_at:15 (bits)  suffix  value
+//! ```
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+pub(super) const HEADER_BYTES: usize = 5;
+const VALUE_LEN_BITS: u32 = 9;
+const MAX_STEM_AT: usize = (1 << (24 - VALUE_LEN_BITS)) - 1;
+/// A larger record has an allocation of its own, which copies of the node share.
+pub(super) const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 1 << VALUE_LEN_BITS };
+/// A shorter stem is not worth the second cache line that a comparison reads. Paths of different keys seldom share as much.
+const MIN_STEM_BYTES: usize = if cfg!(test) { 4 } else { 8 };
+
+/// A path in one piece.
+pub(in crate::store) type PathBuf = SmallVec<[u8; 96]>;
+
+/// The path of a record.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Path<'b> {
+    stem: &'b [u8],
+    suffix: &'b [u8],
+}
+
+/// Returns the length of the common prefix.
+#[inline]
+pub(super) fn common_len(one: &[u8], other: &[u8]) -> usize {
+    let mut len = 0;
+    for (own, theirs) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
+        let difference = u64::from_le_bytes(*own) ^ u64::from_le_bytes(*theirs);
+        if difference != 0 {
+            return len + difference.trailing_zeros() as usize / 8;
+        }
+        len += 8;
+    }
+    len + one[len..].iter().zip(&other[len..]).take_while(|(own, theirs)| own == theirs).count()
+}
+
+impl<'b> Path<'b> {
+    #[inline]
+    pub(super) fn whole(path: &'b [u8]) -> Self {
+        Self { stem: &[], suffix: path }
+    }
+
+    #[inline]
+    pub(super) fn len(self) -> usize {
+        self.stem.len() + self.suffix.len()
+    }
+
+    #[inline]
+    pub(super) fn compare(self, other: &[u8]) -> Ordering {
+        if self.stem.is_empty() {
+            return self.suffix.cmp(other);
+        }
+        let (start, rest) = other.split_at(self.stem.len().min(other.len()));
+        // Suffixes are short, and usually differ in their first bytes.
+        self.stem.cmp(start).then_with(|| self.suffix.iter().cmp(rest))
+    }
+
+    #[inline]
+    pub(super) fn prefix(self, len: usize) -> Self {
+        match len.checked_sub(self.stem.len()) {
+            Some(rest) => Self { stem: self.stem, suffix: &self.suffix[..rest] },
+            None => Self::whole(&self.stem[..len]),
+        }
+    }
+
+    /// Returns the four bytes from an offset on, padded with zeros.
+    #[inline]
+    pub(super) fn head_at(self, offset: usize) -> u32 {
+        let stem = self.stem.get(offset..).unwrap_or_default();
+        let suffix = &self.suffix[offset.saturating_sub(self.stem.len())..];
+        match if stem.is_empty() { suffix } else { stem }.first_chunk() {
+            Some(head) => u32::from_be_bytes(*head),
+            None => stem.iter().chain(suffix).zip([24, 16, 8, 0]).map(|(byte, shift)| u32::from(*byte) << shift).sum(),
+        }
+    }
+
+    pub(in crate::store) fn to_buf(self) -> PathBuf {
+        let mut path = PathBuf::from_slice(self.stem);
+        path.extend_from_slice(self.suffix);
+        path
+    }
+}
+
+/// Puts one path after another into one piece, and copies each stem only once.
+pub(in crate::store) struct Joiner<'b> {
+    stem: &'b [u8],
+    bytes: [u8; u8::MAX as usize],
+}
+
+impl<'b> Joiner<'b> {
+    #[inline]
+    pub(in crate::store) fn new() -> Self {
+        Self { stem: &[], bytes: [0; _] }
+    }
+
+    #[inline]
+    pub(in crate::store) fn join(&mut self, Path { stem, suffix }: Path<'b>) -> &[u8] {
+        if stem.is_empty() {
+            return suffix;
+        }
+        if stem.as_ptr() != self.stem.as_ptr() || stem.len() > self.stem.len() {
+            self.bytes[..stem.len()].copy_from_slice(stem);
+        }
+        self.stem = stem;
+        let path = &mut self.bytes[..stem.len() + suffix.len()];
+        path[stem.len()..].copy_from_slice(suffix);
+        path
+    }
+}
+
+/// The first bytes of the path of the record at an offset.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Stem {
+    at: usize,
+    pub(super) len: usize,
+}
+
+struct Header {
+    stem: Stem,
+    suffix_len: usize,
+    value_len: usize,
+}
+
+/// Rounds a size up to one of four in each doubling. Allocators do that anyway, so this room to grow is free.
+#[inline]
+pub(super) fn size_class(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Buffer(pub(super) Vec<u8>);
+
+impl Buffer {
+    #[inline]
+    pub(super) fn can_hold(path: &[u8], value: &[u8]) -> bool {
+        path.len() + value.len() <= MAX_INLINE_BYTES && path.len() <= u8::MAX.into()
+    }
+
+    #[inline(always)]
+    fn header(&self, at: usize) -> Header {
+        let [stem_len, suffix_len, low, middle, high] = *self.0[at..].first_chunk().expect("a record has its header");
+        let rest = u32::from_le_bytes([low, middle, high, 0]) as usize;
+        let stem = Stem { at: rest >> VALUE_LEN_BITS, len: stem_len.into() };
+        Header { stem, suffix_len: suffix_len.into(), value_len: rest % (1 << VALUE_LEN_BITS) }
+    }
+
+    #[inline(always)]
+    pub(super) fn path(&self, at: usize) -> Path<'_> {
+        let Header { stem, suffix_len, .. } = self.header(at);
+        Path { stem: &self.0[stem.at + HEADER_BYTES..][..stem.len], suffix: &self.0[at + HEADER_BYTES..][..suffix_len] }
+    }
+
+    /// Returns the position of a record's value, with which the record ends.
+    #[inline(always)]
+    pub(super) fn value_range(&self, at: usize) -> Range<usize> {
+        let Header { suffix_len, value_len, .. } = self.header(at);
+        let start = at + HEADER_BYTES + suffix_len;
+        start..start + value_len
+    }
+
+    /// Returns the stem that a path can share with the record at an offset.
+    #[inline]
+    pub(super) fn stem_beside(&self, neighbour: usize, path: &[u8]) -> Option<Stem> {
+        let Header { stem, .. } = self.header(neighbour);
+        let at = if stem.len == 0 { neighbour } else { stem.at };
+        let len = common_len(self.path(at).suffix, path);
+        (len >= MIN_STEM_BYTES && at <= MAX_STEM_AT).then_some(Stem { at, len })
+    }
+
+    /// Appends a record, and returns its offset.
+    #[inline]
+    pub(super) fn push(&mut self, stem: Stem, path: &[u8], value: &[u8]) -> u16 {
+        debug_assert!(Self::can_hold(path, value) && !path.is_empty(), "the lengths fit the header");
+        let at = u16::try_from(self.0.len()).expect("a node splits or is packed long before");
+        let suffix = &path[stem.len..];
+        let [low, middle, high, ..] = (stem.at << VALUE_LEN_BITS | value.len()).to_le_bytes();
+        self.0.extend_from_slice(&[stem.len as u8, suffix.len() as u8, low, middle, high]);
+        self.0.extend_from_slice(suffix);
+        self.0.extend_from_slice(value);
+        at
+    }
+
+    /// Moves the records to an allocation with at least so much spare room.
+    pub(super) fn resize(&mut self, spare_bytes: usize) {
+        // `realloc` would keep a larger block.
+        let mut bytes = Vec::with_capacity(size_class(self.0.len() + spare_bytes));
+        bytes.extend_from_slice(&self.0);
+        self.0 = bytes;
+    }
+}
+
+/// Copies records into a new buffer, in the order of their paths.
+pub(super) struct Packer<'b> {
+    pub(super) buffer: Buffer,
+    joiner: Joiner<'b>,
+    last: Option<u16>,
+}
+
+impl<'b> Packer<'b> {
+    pub(super) fn new(capacity_bytes: usize) -> Self {
+        Self { buffer: Buffer(Vec::with_capacity(capacity_bytes)), joiner: Joiner::new(), last: None }
+    }
+
+    /// Returns the record's new offset.
+    #[inline]
+    pub(super) fn copy(&mut self, from: &'b Buffer, at: usize) -> u16 {
+        let path = self.joiner.join(from.path(at));
+        let stem = self.last.and_then(|last| self.buffer.stem_beside(last.into(), path)).unwrap_or_default();
+        *self.last.insert(self.buffer.push(stem, path, &from.0[from.value_range(at)]))
+    }
+}
