@@ -8,7 +8,9 @@ use crate::texts::medians;
 use crate::{median, print};
 
 const NODES: usize = 100_000;
-const MOVES: usize = 100;
+const MOVES: usize = 1_000;
+/// The moves before those that are timed. After them the large first edit has left the log and the undo history.
+const WARM_UP: usize = 200;
 const ROUNDS: usize = 3;
 
 /// Returns the nanoseconds for each move of a leaf to the top level. Each inner node has ten children.
@@ -25,15 +27,15 @@ fn subscribed_moves() -> f64 {
     });
     filled.expect("every parent exists");
     let events = replica.subscribe();
-    // The first edit after a large one replaces the log by a snapshot.
-    replica.edit(|tree| tree.push(None)).expect("a dot can be minted");
-    assert_eq!(events.try_iter().count(), 1);
-
+    let mut move_all = |nodes: &[NodeId]| {
+        for node in nodes {
+            replica.edit(|tree| tree.move_to(*node, None, 0)).expect("the node exists");
+            assert_eq!(events.try_iter().count(), 1);
+        }
+    };
+    move_all(&nodes[NODES - MOVES - WARM_UP..NODES - MOVES]);
     let start = Instant::now();
-    for node in &nodes[NODES - MOVES..] {
-        replica.edit(|tree| tree.move_to(*node, None, 0)).expect("the node exists");
-        assert_eq!(events.try_iter().count(), 1);
-    }
+    move_all(&nodes[NODES - MOVES..]);
     start.elapsed().as_nanos() as f64 / MOVES as f64
 }
 

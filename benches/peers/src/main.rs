@@ -27,7 +27,8 @@ use yrs::{Array, Doc, GetString, ReadTxn, StateVector, Text as _, Transact, Upda
 
 const SEQ_INSERTS: usize = 20_000;
 const TREE_NODES: usize = 100_000;
-const TREE_MOVES: usize = 100;
+const TREE_MOVES: usize = 1_000;
+const TREE_WARM_UP: usize = 200;
 
 /// Position, characters deleted there, then text inserted there.
 struct Edit {
@@ -235,17 +236,15 @@ fn loro_tree_move() -> Duration {
     doc.commit();
     let (sender, events) = mpsc::channel();
     let _subscription = doc.subscribe_root(Arc::new(move |event| _ = sender.send(event.events.len())));
-    tree.create(TreeParentId::Root).expect("the top level exists");
-    doc.commit();
-    assert_eq!(events.try_iter().count(), 1);
-    let (time, ()) = timed(|| {
-        for node in &nodes[TREE_NODES - TREE_MOVES..] {
+    let move_all = |nodes: &[TreeID]| {
+        for node in nodes {
             tree.mov_to(*node, TreeParentId::Root, 0).expect("the node exists");
             doc.commit();
             assert_eq!(events.try_iter().count(), 1);
         }
-    });
-    time
+    };
+    move_all(&nodes[TREE_NODES - TREE_MOVES - TREE_WARM_UP..TREE_NODES - TREE_MOVES]);
+    timed(|| move_all(&nodes[TREE_NODES - TREE_MOVES..])).0
 }
 
 fn main() {
