@@ -6,7 +6,6 @@
 //! A clone shares all nodes, and an edit copies those that are shared. So a job, a scan or an undo list takes a snapshot
 //! in constant time.
 
-mod buffer;
 mod node;
 
 use std::cmp::Ordering;
@@ -15,7 +14,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-pub(super) use buffer::{Joiner, Path, PathBuf};
 pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
 
 /// The paths from the first up to, and not including, the second. `None` is the end of the table.
@@ -72,9 +70,9 @@ impl Hint {
             node = node.children.get(self.next())?;
         }
         let index = Some(self.next()).filter(|index| *index < node.len())?;
-        match node.path(index).compare(path) {
+        match node.path(index).cmp(path) {
             Ordering::Equal => Some(Ok(index)),
-            order => (order.is_gt() && index > 0 && node.path(index - 1).compare(path).is_lt()).then_some(Err(index)),
+            order => (order.is_gt() && index > 0 && node.path(index - 1) < path).then_some(Err(index)),
         }
     }
 }
@@ -134,7 +132,7 @@ impl Tree {
             Ok(index) => {
                 node.mark_used(index);
                 match node.flags(index) & (ABSENT | UNKNOWN) {
-                    0 => Lookup::Record(node.value(index)),
+                    0 => Lookup::Record(node.record(index).1),
                     ABSENT => Lookup::Absent,
                     _ => Lookup::Unknown,
                 }
@@ -254,15 +252,7 @@ impl Tree {
         }
         let found = start.map_or(Err(node.len()), |start| node.search(start));
         let is_at_gap = found.is_err() || direction == Direction::Descending;
-        Scan {
-            branches,
-            leaf: node,
-            gap: found.unwrap_or_else(|gap| gap),
-            is_at_gap,
-            passed: start.map(Path::whole),
-            span,
-            direction,
-        }
+        Scan { branches, leaf: node, gap: found.unwrap_or_else(|gap| gap), is_at_gap, passed: start, span, direction }
     }
 }
 
@@ -394,7 +384,7 @@ fn replace_below(
     let mut visited = first;
     let flow = (first..=end.map_or(node.len(), |end| node.count_before(end))).try_for_each(|index| {
         if *limit_bytes == 0 && index > first {
-            return ControlFlow::Break(node.path(index - 1).to_buf().into_vec());
+            return ControlFlow::Break(node.path(index - 1).to_vec());
         }
         visited = index;
         replace_below(&mut node.children[index], span, (bytes, limit_bytes), replace)
@@ -412,13 +402,13 @@ fn take_dirty_below(node: &mut Arc<Node>, checkpoint: u32, bytes: &mut usize, vi
     let node = make_mut(node, bytes);
     node.children.iter_mut().for_each(|child| take_dirty_below(child, checkpoint, bytes, visit));
     if node.is_leaf() {
-        let mut joiner = Joiner::new();
-        for index in (0..node.len()).filter(|index| node.flags(*index) & DIRTY != 0) {
-            visit(joiner.join(node.path(index)), node.value(index));
-        }
         // The checkpoint before has ended, so its records are clean.
         for index in 0..node.len() {
             let flags = node.flags(index);
+            if flags & DIRTY != 0 {
+                let (path, value) = node.record(index);
+                visit(path, value);
+            }
             node.set_flags(index, if flags & DIRTY != 0 { WRITTEN } else { flags & !WRITTEN });
         }
         node.written_in = checkpoint;
@@ -431,7 +421,7 @@ pub(super) enum ScanItem<'t> {
     /// A record, by its leaf and slot.
     Record(&'t Node, usize),
     /// The store may have records here. All between the start of the scan and this path are known, the path itself perhaps not.
-    Unknown(Option<Path<'t>>),
+    Unknown(Option<&'t [u8]>),
 }
 
 /// See [`Tree::scan`].
@@ -443,7 +433,7 @@ pub(super) struct Scan<'t> {
     gap: usize,
     is_at_gap: bool,
     /// The last slot or leaf boundary that was passed.
-    passed: Option<Path<'t>>,
+    passed: Option<&'t [u8]>,
     span: Span<'t>,
     direction: Direction,
 }
@@ -457,7 +447,7 @@ impl<'t> Scan<'t> {
         let (branch, child) = self.branches[depth];
         let next = if is_ascending { child + 1 } else { child - 1 };
         let boundary = branch.path(child.min(next));
-        if boundary.compare(self.span.0).is_le() || self.span.1.is_some_and(|end| boundary.compare(end).is_ge()) {
+        if boundary <= self.span.0 || self.span.1.is_some_and(|end| boundary >= end) {
             return None;
         }
         self.branches.truncate(depth);
@@ -492,11 +482,11 @@ impl<'t> Iterator for Scan<'t> {
             }
             let path = self.leaf.path(index);
             if is_ascending {
-                self.span.1.is_none_or(|end| path.compare(end).is_lt()).then_some(())?;
+                self.span.1.is_none_or(|end| path < end).then_some(())?;
                 self.gap += 1;
                 self.is_at_gap = true;
             } else {
-                let order = Some(path.compare(self.span.0)).filter(|order| order.is_ge())?;
+                let order = Some(path.cmp(self.span.0)).filter(|order| order.is_ge())?;
                 self.gap -= 1;
                 self.is_at_gap = order.is_gt();
             }

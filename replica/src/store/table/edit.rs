@@ -117,7 +117,7 @@ impl Table {
         let bytes_before = records.tree.bytes();
         let (old_flags, old_len) = records.tree.edit_at(path, hint, |leaf, found| {
             let old_flags = flags_at(leaf, found);
-            let old_value = found.map_or(&[][..], |index| leaf.value(index));
+            let old_value = found.map_or(&[][..], |index| leaf.record(index).1);
             let old_len = path.len() + old_value.len();
             if !is_deferred || value.is_none() {
                 let shared = found.ok().and_then(|index| leaf.shared_record(index));
@@ -357,7 +357,7 @@ impl Table {
                 match found.ok().filter(|_| flags_at(leaf, found) & (ABSENT | UNKNOWN) == 0) {
                     Some(index) => {
                         leaf.set_flags(index, DIRTY | UNLOGGED);
-                        path.len() + leaf.value(index).len()
+                        path.len() + leaf.record(index).1.len()
                     }
                     None => {
                         forget(leaf, found);
