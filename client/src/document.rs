@@ -274,7 +274,7 @@ impl<C: Content + 'static> Document<C> {
     }
 
     /// Runs a migration, which has one effect however many devices run it. See [`Durable::migrate`](crdt::Durable::migrate).
-    /// Call it at each start, and again after a sync, which may bring edits that it has missed.
+    /// Call it at each start, and on a new device again after the first sync.
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -284,6 +284,18 @@ impl<C: Content + 'static> Document<C> {
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), EditError>,
     ) -> Result<bool, DeviceError> {
         self.change(|device| device.migrate(name, |old, place| Ok(change(old, place)?)))
+    }
+
+    /// Runs a migration, and again if it has missed an edit. See [`Durable::migrate_or_rerun`](crdt::Durable::migrate_or_rerun).
+    ///
+    /// # Errors
+    /// Those of [`Self::migrate`].
+    pub fn migrate_or_rerun(
+        &self,
+        name: &str,
+        change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), EditError>,
+    ) -> Result<bool, DeviceError> {
+        self.change(|device| device.migrate_or_rerun(name, |old, place| Ok(change(old, place)?)))
     }
 
     /// Returns the places of the edits that a migration has missed. See [`Durable::unmigrated`](crdt::Durable::unmigrated).

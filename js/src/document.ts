@@ -135,7 +135,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #presence = "null";
   /** The steps that write the defaults. They are not stored, so each load supplies them again. */
   #defaults?: string;
-  /** The migrations that the app has called, in their order. */
+  /** The migrations that may run again, in their order. */
   readonly #migrations = new Map<string, () => boolean>();
   #beforeMigration?: { value: T | null };
   #status: Status = { state: "offline" };
@@ -337,19 +337,18 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * changed anything now. Call it at each start, and on a new device again after the first sync.
    *
    * Devices that run it concurrently have one effect, and the one that had seen more wins. If a sync brings an edit from before the
-   * migration, `change` is called again. For that it must declare `old`, the value before the migration, without a default.
+   * migration, `unmigrated` lists it. With `rerun`, `change` is then called again, so it must read only `old`, the value before the migration.
    */
-  migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void): Promise<boolean> {
+  migrate<Old = T>(name: string, change: (draft: Draft<T>, old: Old | null) => void, { rerun = false }: { rerun?: boolean } = {}): Promise<boolean> {
     const run = (): boolean => {
-      // A change that does not take `old` may have read the migrated value before this call.
-      if (change.length === 1 && this.#call<boolean>("migratesAgain", stringify(name)).result) return false;
-      const response = this.#call("valueToMigrate", stringify(name));
+      const response = this.#call("valueToMigrate", stringify([name, rerun]));
       const old = response.blobs[0] && parse(response.blobs[0]);
       this.#announce(response);
       if (old === undefined) return false;
       const steps = this.#showing(old, () => record<T>((draft) => change(draft, structuredClone(old) as Old | null)));
       return this.#announce(this.#call<boolean>("migrate", `[${stringify(name)},${steps}]`));
     };
+    if (!rerun) return this.#inOrder(run);
     this.#migrations.set(name, run);
     return this.#inOrder(() => this.#migrateAgain(name, run) ?? run());
   }

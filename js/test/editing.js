@@ -261,24 +261,32 @@ test("a migration that two devices run offline has one effect", async () => {
   assert.deepEqual([ann.value, bob.value, ann.allConflicts()], [expected, expected, []]);
 });
 
-test("a migration on a stale copy runs again when the missed edits arrive", async () => {
-  const [[ann, hers], [bob]] = [await open("stale"), await open("stale")];
-  await bob.edit((draft) => draft.set([], { title: "draft", euros: 7 }));
-  await until(() => ann.get(["title"]));
-  hers.setOnline(false);
-  await bob.edit((draft) => draft.set(["title"], "final"));
-  await bob.synced();
-  await bob.close();
-  await ann.migrate("v2", (draft, old) => {
-    draft.set(["name"], old.title);
-    draft.set(["cents"], 100 * ann.get(["euros"]));
-    draft.remove(["title"]);
-    draft.remove(["euros"]);
+for (const rerun of [false, true]) {
+  test(`a migration on a stale copy runs again only on request (rerun: ${rerun})`, async () => {
+    const [[ann, hers], [bob]] = [await open(`stale-${rerun}`), await open(`stale-${rerun}`)];
+    await bob.edit((draft) => draft.set([], { title: "draft", euros: 7 }));
+    await until(() => ann.get(["title"]));
+    hers.setOnline(false);
+    await bob.edit((draft) => draft.set(["title"], "final"));
+    await bob.synced();
+    await bob.close();
+    const upgrade = (draft, old) => {
+      draft.set(["name"], old.title);
+      draft.set(["cents"], 100 * ann.get(["euros"]));
+      draft.remove(["title"]);
+      draft.remove(["euros"]);
+    };
+    await ann.migrate("v2", upgrade, { rerun });
+    hers.setOnline(true);
+    if (!rerun) {
+      await until(() => ann.unmigrated("v2").length > 0);
+      assert.equal(await ann.migrate("v2", upgrade), false);
+      await ann.migrate("v2", upgrade, { rerun: true });
+    }
+    await until(() => ann.get(["name"]) === "final");
+    assert.deepEqual([ann.value, ann.allConflicts(), ann.unmigrated("v2")], [{ name: "final", cents: 700 }, [], []]);
   });
-  hers.setOnline(true);
-  await until(() => ann.get(["name"]) === "final");
-  assert.deepEqual([ann.value, ann.allConflicts(), ann.unmigrated("v2")], [{ name: "final", cents: 700 }, [], []]);
-});
+}
 
 test("the siblings of an ignored member are not listed", async () => {
   const [[ann, hers], [bob]] = [await open("ignored"), await open("ignored")];

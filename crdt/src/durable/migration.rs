@@ -44,14 +44,14 @@ where
     T: Storage,
 {
     /// Runs a migration, unless one with this name has changed the object, here or at another replica. Returns whether it has
-    /// changed anything now. Call it at each start, and after a sync. `change` gets the object before the migration, and an edit.
+    /// changed anything now. Call it at each start. `change` gets the object before the migration, and an edit.
     ///
     /// Replicas that run it concurrently have one effect: what they write equally at a place counts once, and of different
-    /// results that of the replica which had seen more stays. If the runs have missed an edit from before the migration, the
-    /// next call runs it again with that edit. Until then, [`Self::unmigrated`] lists it.
+    /// results that of the replica which had seen more stays. If the runs have missed an edit from before the migration,
+    /// [`Self::unmigrated`] lists it, and [`Self::migrate_or_rerun`] migrates it.
     ///
-    /// It does not run on an object that has only the defaults of this version of the app. It loses against a concurrent edit
-    /// of its result, and cannot be undone. It does not cover what an old version writes after it has received the migration:
+    /// It does not run on an object that has only the defaults of this version of the app. It loses against a concurrent write
+    /// to the same place, and cannot be undone. It does not cover what an old version writes after it has received the migration:
     /// to migrate each record when it arrives, put the record's key into the name.
     ///
     /// ```
@@ -88,10 +88,24 @@ where
         self.migrate_as(name, false, change)
     }
 
+    /// Like [`Self::migrate`], and runs the migration again if it has missed an edit. Call it at each start, and after a sync.
+    ///
+    /// `change` then gets the object as it was before the migration, with that edit. So it must read only its argument.
+    ///
+    /// # Errors
+    /// Those of [`Self::migrate`].
+    pub fn migrate_or_rerun<E: From<Error<A>>>(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        if self.is_migrated(name) { self.migrate_again(id_of(name), change) } else { self.migrate(name, change) }
+    }
+
     /// Returns the places of the edits that were made before their authors had a migration, and that it has missed. O(n) if
     /// there are any. The empty path stands for edits that have no place, such as removals.
     ///
-    /// A call of [`Self::migrate`] usually migrates them. It cannot if this replica no longer has the object from before the
+    /// A call of [`Self::migrate_or_rerun`] usually migrates them. It cannot if this replica no longer has the object from before the
     /// migration, if its `change` fails on that, or if a new result would bring back what has been deleted from a migrated `Text` or `List`.
     #[must_use]
     pub fn unmigrated(&self, name: &str) -> Vec<Vec<PathSegment>> {
@@ -115,7 +129,8 @@ where
     ) -> Result<bool, E> {
         let id = id_of(name);
         if self.is_migrated(name) {
-            return self.migrate_again(id, change);
+            self.judge_runs()?;
+            return Ok(false);
         }
         self.migrations.idle.insert(id);
         if self.state().context().is_empty() || self.has_only_own_defaults() {
@@ -132,6 +147,11 @@ where
         let wall_ms = self.wall_ms();
         self.commit(delta, Source::Edit, wall_ms)?;
         Ok(true)
+    }
+
+    /// Compares the runs that have arrived while the app was closed.
+    fn judge_runs(&mut self) -> Result<(), Error<A>> {
+        if self.settle_migrations()? { self.repair() } else { Ok(()) }
     }
 
     pub(crate) fn is_migrated(&self, name: &str) -> bool {

@@ -263,13 +263,33 @@ impl<T: Storage, C: Content> Device<T, C> {
         change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
     ) -> Result<bool, E> {
         // A device that has never written may lack the right to.
-        if self.editable()?.is_migrated(name) && (self.count_own(self.version()) == 0 || self.has_only_initial_change())
-        {
+        if self.editable()?.is_migrated(name) && !self.has_written() {
             return Ok(false);
         }
         let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
         let is_newcomer = self.note.lives.is_empty() && self.version().actors().all(is_own);
         self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))
+    }
+
+    /// Runs a migration, and again if it has missed an edit, as [`Durable::migrate_or_rerun`] does.
+    ///
+    /// # Errors
+    /// Those of [`Self::migrate`].
+    pub fn migrate_or_rerun<E: From<Error<ActorId>> + From<DeviceError>>(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&C::Value, &mut Edit<'_, C::Value>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        if self.editable()?.is_migrated(name) && self.has_written() {
+            return self
+                .editable()?
+                .migrate_or_rerun(name, |old, place| C::edit(place, |value| change(old.value(), value)));
+        }
+        self.migrate(name, change)
+    }
+
+    fn has_written(&self) -> bool {
+        self.count_own(self.version()) > 0 && !self.has_only_initial_change()
     }
 
     /// Returns the places of the edits that a migration has missed, as [`Durable::unmigrated`] does.

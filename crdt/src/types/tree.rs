@@ -150,13 +150,15 @@ impl<S: DotStore> Tree<S> {
     /// Returns the value of a node. O(log n).
     #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&S> {
-        self.nodes.get(&self.canonical(node)).filter(|_| self.contains(node)).map(|node| &node.value)
+        let node = self.canonical(node);
+        if self.index().shows(node) { Some(&self.nodes.get(&node)?.value) } else { None }
     }
 
     /// Returns the parent of a node, or `None` if the node is at the top level or missing. O(log n).
     #[must_use]
     pub fn parent(&self, node: NodeId) -> Option<NodeId> {
-        self.index().parent(self.canonical(node)).filter(|_| self.contains(node))
+        let node = self.canonical(node);
+        if self.index().shows(node) { self.index().parent(node) } else { None }
     }
 
     /// Returns the children of a node in order, or the top level for `None`. A missing node has none. O(log n).

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::mpsc::Receiver;
 
 use crdt::hub::Device;
-use crdt::{Bias, ChangeEvent, ChangeKind, Conflict, Json, Text, TextCursor, Unit};
+use crdt::{Bias, ChangeEvent, ChangeKind, Conflict, Edit, Json, Text, TextCursor, Unit};
 use serde_json::{Value, json};
 
 use crate::document::{Contents, Queued};
@@ -92,15 +92,20 @@ impl Contents for JsonContents {
             "create" => device.create(|root| edit(argument, root))?,
             "valueToMigrate" => {
                 // A change that fails leaves the migration due.
-                let outcome = device.migrate::<Box<dyn Error>>(text(argument)?, |old, _| {
+                let read = |old: &Json, _: &mut Edit<'_, Json>| -> Result<(), Box<dyn Error>> {
                     blobs.push(old.to_string().into_bytes());
                     Err("it is due".into())
-                });
+                };
+                let name = text(&argument[0])?;
+                let may_rerun = argument[1] == true;
+                let outcome = if may_rerun { device.migrate_or_rerun(name, read) } else { device.migrate(name, read) };
                 if blobs.is_empty() {
                     outcome?;
                 }
             }
-            "migrate" => return Ok(device.migrate(text(&argument[0])?, |_, root| edit(&argument[1], root))?.into()),
+            "migrate" => {
+                return Ok(device.migrate_or_rerun(text(&argument[0])?, |_, root| edit(&argument[1], root))?.into());
+            }
             "migratesAgain" => return Ok(device.migrates_again(text(argument)?).into()),
             "unmigrated" => {
                 return Ok(device.unmigrated(text(argument)?).iter().map(|path| path_value(path)).collect());

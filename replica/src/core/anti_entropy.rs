@@ -198,7 +198,7 @@ impl Core {
             self.drop_previous_owner(turn, partition, from);
         }
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        // A returning node gets the clocks of all partitions at once, and requests queue behind them. More follow its pull.
+        // A returning node gets the clocks of all partitions at once, and requests queue behind them. It prunes after its pull.
         let defers_pruning = is_behind && local.catch_up.may_be_stale;
         let is_idle = local.can_pull() && self.may_pull(partition);
         if note.ask {

@@ -40,9 +40,7 @@ where
         id: ActorId,
         change: impl FnOnce(&S, &mut Edit<'_, S>) -> Result<(), E>,
     ) -> Result<bool, E> {
-        if self.settle_migrations()? {
-            self.repair()?;
-        }
+        self.judge_runs()?;
         let Some(basis) = self.due_basis(id) else { return Ok(false) };
         let Some(old) = basis.state::<S>() else { return Ok(false) };
         let mut losers = CausalContext::new();

@@ -116,7 +116,8 @@ impl<A: Actor> Found<'_, A> {
             Link::Key(key) => align::hash(&key.as_str().into()),
             Link::Item(id) => derivation.map_or(id.counter, |it| (it.key)(id)),
         };
-        let moves = self.listed.iter().filter(|_| self.kind == ConflictKind::Move).map(|it| it.note.cause);
+        let lost = if self.kind == ConflictKind::Move { &self.listed[..] } else { &[] };
+        let moves = lost.iter().map(|it| it.note.cause);
         let parts = self.address.iter().map(link).chain(self.values.iter().map(align::hash)).chain(moves);
         format!("{:016x}", parts.fold(self.kind as u64, align::mix))
     }

@@ -58,7 +58,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// appends. Both paths name places as they are before the move. Of concurrent moves of one value the latest wins, and one
     /// that would close a cycle is undone. Those that lose are [conflicts](Json::all_conflicts). O(size of the value).
     ///
-    /// In a [migration](crate::Durable::migrate) it is a removal and a set, and concurrent edits make that run again.
+    /// In a [migration](crate::Durable::migrate) it is a removal and a set, and concurrent edits do not follow.
     ///
     /// ```
     /// use crdt::prelude::*;

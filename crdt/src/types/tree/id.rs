@@ -10,7 +10,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::kernel::renaming::Renaming;
 use crate::{ItemBytes, KeyBytes, PathSegment};
 
-/// The identity of a node of a [`Tree`](crate::Tree). It is equal at all replicas and never changes.
+/// The identity of a node of a [`Tree`](crate::Tree). It is equal at all replicas and stays valid.
+///
+/// A default node that 0.4.0 has stored too has two ids. The tree accepts both, and reports that of 0.4.0.
 ///
 /// It prints and parses as 16 hexadecimal digits, and can be a key or a value of other replicated types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

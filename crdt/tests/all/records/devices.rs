@@ -82,7 +82,7 @@ impl Devices {
     }
 
     pub(crate) fn migrate(&mut self, who: usize, name: &str, change: Migration<'_>) -> bool {
-        either!(&mut self.replicas[who], it => it.migrate(name, |old, root| change(old, root).map_err(DeviceError::from)).unwrap())
+        either!(&mut self.replicas[who], it => it.migrate_or_rerun(name, |old, root| change(old, root).map_err(DeviceError::from)).unwrap())
     }
 
     pub(crate) fn undo(&mut self, who: usize) -> bool {

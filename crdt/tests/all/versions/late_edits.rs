@@ -140,13 +140,13 @@ fn new_result_is_a_sibling_if_it_would_bring_back_a_deleted_element() {
     for deletes in [false, true] {
         let [mut a, mut b] = pair(&json!({"words": "red green"}));
         b.edit(|root| root.key("words").set("red green blue")).unwrap();
-        a.migrate("tags", split).unwrap();
+        a.migrate_or_rerun("tags", split).unwrap();
         if deletes {
             a.edit(|root| root.key("tags").array().remove(0)).unwrap();
         }
         sync(&mut a, &mut b).unwrap();
         assert_eq!(a.unmigrated("tags"), [[PathSegment::Name("words".into())]]);
-        assert_eq!(a.migrate("tags", split), Ok(true));
+        assert_eq!(a.migrate_or_rerun("tags", split), Ok(true));
         assert_eq!(a.to_value()["tags"], if deletes { json!(["green"]) } else { json!(["red", "green", "blue"]) });
         assert_eq!((a.unmigrated("tags").len(), a.all_conflicts().len()), (0, usize::from(deletes)));
     }
@@ -162,7 +162,7 @@ fn result_of_a_losing_run_stays_where_it_has_replaced_what_the_winner_has_kept()
     };
     let [mut a, mut b] = pair(&json!({"title": "Rent", "urgent": true}));
     b.edit(|root| root.key("urgent").set(false)).unwrap();
-    a.migrate("stress", stress).and(b.migrate("stress", stress)).unwrap();
+    a.migrate_or_rerun("stress", stress).and(b.migrate("stress", stress)).unwrap();
     sync(&mut a, &mut b).unwrap();
     assert_eq!(a.to_value(), json!({"title": "Rent!"}));
 }
@@ -178,10 +178,11 @@ fn edit_after_a_migration_is_not_migrated() {
     };
     let [mut a, mut b] = pair(&json!({"tea": 2, "milk": 1}));
     b.edit(|root| root.key("tea").set(3)).unwrap();
-    a.migrate("cents", cents).unwrap();
+    a.migrate_or_rerun("cents", cents).unwrap();
     a.edit(|root| root.key("milk").set(150).and(root.key("jam").set(420))).unwrap();
     sync(&mut a, &mut b).unwrap();
-    assert_eq!([a.migrate("cents", cents), a.migrate("cents", cents)], [Ok(true), Ok(false)]);
+    assert_eq!(a.migrate::<EditError>("cents", |_, _| unreachable!("`migrate` runs once")), Ok(false));
+    assert_eq!([a.migrate_or_rerun("cents", cents), a.migrate_or_rerun("cents", cents)], [Ok(true), Ok(false)]);
     assert_eq!((a.to_value(), a.all_conflicts()), (json!({"tea": 300, "milk": 150, "jam": 420}), vec![]));
 }
 
@@ -228,9 +229,9 @@ fn concurrent_value_that_would_add_to_a_counter_stays_listed() {
     let [mut a, mut b] = pair(&json!({"todo": [{"id": 0, "euros": 1}], "done": []}));
     a.edit(|root| root.key("todo").index(0)?.key("euros").set(2)).unwrap();
     b.edit(|root| root.key("todo").index(0)?.key("euros").set(3)).unwrap();
-    a.migrate("second", second_version).unwrap();
+    a.migrate_or_rerun("second", second_version).unwrap();
     sync(&mut a, &mut b).unwrap();
-    assert_eq!((a.migrate("second", second_version), a.unmigrated("second").len()), (Ok(false), 1));
+    assert_eq!((a.migrate_or_rerun("second", second_version), a.unmigrated("second").len()), (Ok(false), 1));
     assert_eq!(a.to_value()["todo"], json!([{"id": 0, "name": "for 2", "cents": 200, "euros": 3}]));
 }
 
@@ -245,9 +246,9 @@ fn edit_in_a_renamed_array_is_migrated_unless_its_element_was_removed() {
         if removes {
             a.edit(|root| root.key("tasks").array().remove(0)).unwrap();
         }
-        a.migrate("items", rename).unwrap();
+        a.migrate_or_rerun("items", rename).unwrap();
         sync(&mut a, &mut b).unwrap();
-        a.migrate("items", rename).unwrap();
+        a.migrate_or_rerun("items", rename).unwrap();
         let card = json!({"id": 0, "title": "final"});
         let listed = Vec::from_iter(a.all_conflicts().into_iter().map(|it| it.values[1].clone()));
         let expected = if removes { (json!({"items": []}), vec![card]) } else { (json!({"items": [card]}), vec![]) };

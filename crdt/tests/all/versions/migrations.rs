@@ -181,17 +181,17 @@ fn missed_edit_does_not_bring_back_a_text_that_was_cleared() {
     a.edit(begin).unwrap();
     sync(&mut a, &mut b).unwrap();
     b.edit(|trip| trip.title().set("To Faro")).unwrap();
-    a.migrate("heading", upgrade).unwrap();
+    a.migrate_or_rerun("heading", upgrade).unwrap();
     a.edit(|trip| trip.heading().clear()).unwrap();
     sync(&mut a, &mut b).unwrap();
-    assert_eq!((a.migrate("heading", upgrade), a.heading.len()), (Ok(false), 0));
+    assert_eq!((a.migrate_or_rerun("heading", upgrade), a.heading.len()), (Ok(false), 0));
     assert_eq!(a.unmigrated("heading"), [[PathSegment::Name("title".into())]]);
 }
 
 #[test]
 fn device_that_has_only_read_leaves_a_missed_edit_to_the_writers() {
     let migrate = |device: &mut Device<Memory, Typed<Trip>>| {
-        device.migrate::<crdt::hub::DeviceError>("heading", |old, trip| Ok(upgrade(old, trip)?)).unwrap()
+        device.migrate_or_rerun::<crdt::hub::DeviceError>("heading", |old, trip| Ok(upgrade(old, trip)?)).unwrap()
     };
     let (mut random, mut node) = (Rng::with_seed(1), Node::default());
     let [mut stale, mut writer, mut reader] = [(); 3].map(|()| device(&Memory::default(), &mut random));
@@ -211,7 +211,9 @@ fn device_that_has_only_read_leaves_a_missed_edit_to_the_writers() {
 type Texts = Durable<Map<String, Text>, Memory>;
 
 fn copy_title(texts: &mut Texts) -> bool {
-    texts.migrate("heading", |old, new| new.at("heading").push(&old.get("title").unwrap().to_string())).unwrap()
+    texts
+        .migrate_or_rerun("heading", |old, new| new.at("heading").push(&old.get("title").unwrap().to_string()))
+        .unwrap()
 }
 
 /// The title is "Porto".
