@@ -77,6 +77,8 @@ pub(crate) struct Removed<A: Actor> {
     pub(crate) contents: Contents<A>,
     /// The dots of `contents` that are no part of it.
     pub(crate) omitted: CausalContext<A>,
+    /// The dots of `contents` that come from an earlier removal. The element has come back with them, so they may have been erased.
+    pub(crate) outdated: CausalContext<A>,
     /// The dots that its removals have dropped, and its id.
     pub(crate) dropped: CausalContext<A>,
     /// The context that goes with `contents`: any of these dots that it lacks was erased in it.

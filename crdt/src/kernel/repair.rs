@@ -81,6 +81,19 @@ pub(crate) struct Version<A> {
     pub(crate) value: Vec<u8>,
 }
 
+/// The dots of a state at one moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Snapshot<A> {
+    pub(crate) seen: CausalContext<A>,
+    pub(crate) live: CausalContext<A>,
+}
+
+impl<A: Actor> Snapshot<A> {
+    pub(crate) fn of<S: DotStore<Actor = A>>(state: &State<S>) -> Self {
+        Self { seen: state.context().clone(), live: state.dots() }
+    }
+}
+
 /// The facts that merges have revealed since the last repair.
 #[derive(Clone, Debug)]
 pub struct Findings<A: Actor> {
@@ -102,12 +115,13 @@ pub struct Findings<A: Actor> {
     /// For each move: the dots that were at its destination.
     pub(crate) displaced: Vec<(Dot<A>, CausalContext<A>)>,
     pub(crate) versions: Vec<Version<A>>,
-    /// The texts and arrays in values that have moved, with their characters or slots in the order in which those showed.
-    pub(crate) orders: Vec<(Address<A>, Vec<Dot<A>>)>,
+    /// The state before the merge that has made a repair due, and before the first step of that repair.
+    pub(crate) before: Option<Snapshot<A>>,
+    pub(crate) merged: Option<Snapshot<A>>,
     /// The dots that have arrived since the last repair, so that no user has seen them here.
     pub(crate) unshown: CausalContext<A>,
-    /// The copies that this repair has made so far.
-    pub(crate) followed: CausalContext<A>,
+    /// The texts and arrays whose order this repair has restored.
+    pub(crate) ordered: Vec<Address<A>>,
     /// See [`Merge::change_ms`]. It holds for the next delta alone.
     pub(crate) change_ms: Option<u64>,
 }
@@ -125,8 +139,9 @@ impl<A: Actor> Default for Findings<A> {
             unseen: Vec::new(),
             displaced: Vec::new(),
             versions: Vec::new(),
-            orders: Vec::new(),
-            followed: CausalContext::new(),
+            before: None,
+            merged: None,
+            ordered: Vec::new(),
             unshown: CausalContext::new(),
             change_ms: None,
         }
@@ -185,7 +200,8 @@ impl<A: Actor> Findings<A> {
     ) {
         let (own, live) = (state.context(), &|| store.dots());
         let change_ms = self.change_ms.take();
-        if !self.is_due {
+        let was_due = self.is_due;
+        if !was_due {
             self.journal.trim_if_long();
         }
         state.observe(
@@ -193,6 +209,9 @@ impl<A: Actor> Findings<A> {
             &Merge { own, theirs, is_named, is_exact, is_own_edit: false, change_ms, live, gone: OnceCell::new() },
             self,
         );
+        if self.is_due && !was_due && !own.is_empty() {
+            self.before = Some(Snapshot::of(state));
+        }
     }
 
     /// Follows a rebase, which has given the replica's own edits new dots.
@@ -207,10 +226,6 @@ impl<A: Actor> Findings<A> {
         }
         for (address, removed) in std::mem::take(&mut self.journal.removed) {
             self.journal.removed.insert(renamed(&address, renaming), removed.renamed(renaming));
-        }
-        for (address, dots) in &mut self.orders {
-            *address = renamed(address, renaming);
-            *dots = dots.iter().map(|dot| renaming.dot(dot)).collect();
         }
         for version in &mut self.versions {
             version.witness = renaming.dot(&version.witness);

@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use causal::{Hlc, HybridClock, Lease, Minter};
 
-use crate::kernel::repair::{Findings, Repair};
+use crate::kernel::repair::{Findings, Repair, Snapshot};
 use crate::kernel::session::Session;
 use crate::kernel::stable::Keep;
 use crate::{Delta, Digest, DotStore, Edit, Error, State};
@@ -420,6 +420,9 @@ impl<S: DotStore> Replica<S> {
         let mut clock = self.clock.clone();
         self.begin(clock.tick(wall_ms));
         let Self { state, session, findings, .. } = self;
+        if steps == 0 && findings.before.is_some() {
+            findings.merged = Some(Snapshot::of(state));
+        }
         let (touched, done) = draft(&**state, session, |root| {
             *root.delta = state
                 .repair(&mut Repair { seen: state.context(), findings, session: root.session })

@@ -419,9 +419,11 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
                     || !self.pieces_of(dot, 1).is_empty()
                     || (is_default && seen.contains(dot))
             };
+            // An insert that follows a move can find its two neighbours in the other order there.
+            let is_follower = span.id.counter >= crate::kernel::renaming::FIRST_DERIVED;
             anchors.iter().flatten().all(|anchor| is_earlier(&anchor.0) && is_known(anchor))
                 && (span.left.is_none() || span.left != span.right)
-                && places[0].zip(places[1]).is_none_or(|(left, right)| left <= right)
+                && places[0].zip(places[1]).is_none_or(|(left, right)| left <= right || is_follower)
         })
     }
 

@@ -15,11 +15,16 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
     }
 
     /// Inserts copies of live elements directly behind another. Returns the dots of both.
-    pub(crate) fn copy_behind(&mut self, left: &Dot<A>, originals: &[Dot<A>]) -> Result<Pairs<A>, Error<A>> {
+    pub(crate) fn copy_behind(
+        &mut self,
+        left: &Dot<A>,
+        originals: &[Dot<A>],
+        copy_of: fn(&T) -> T,
+    ) -> Result<Pairs<A>, Error<A>> {
         let mut anchors = self.gap_behind(left);
         let mut copies = Pairs::new();
         for original in originals {
-            let value = self.base.and_then(|base| base.value_of(original)).cloned();
+            let value = self.base.and_then(|base| base.value_of(original)).map(copy_of);
             let (copy, id) = self.insert_in_gap(anchors, value)?;
             anchors[0] = Some(id);
             push_pair(&mut copies, original.clone(), 1, copy);

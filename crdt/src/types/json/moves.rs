@@ -18,6 +18,7 @@ mod erasures;
 mod follow;
 pub(super) mod graph;
 mod journal;
+mod lineage;
 pub(super) mod lost;
 pub(super) mod notes;
 mod order;

@@ -215,9 +215,6 @@ impl<'o, A: Actor> Observer<'o, A> {
             if had_value && (!note.is_of_removed || overlaps(&note.taken, &ours.atom_dots())) {
                 self.note_if_erased(known.minus(&live).minus(&ours.hidden_ids()), scope);
             }
-            if self.findings.is_due && !note.is_follower && ours.has_atoms() {
-                ours.note_orders(&self.address, self.findings);
-            }
             // If this replica has never had the value, what it has there belongs to an earlier one.
             if self.findings.is_due && note.takes_all && !known.is_empty() && !self.holds_other_value(ours, note) {
                 self.findings.unseen.push((note.stamp.id.clone(), live.minus(&note.taken)));

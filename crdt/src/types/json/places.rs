@@ -1,11 +1,12 @@
 //! Finds places by their addresses, and records by their ids.
 
-use causal::{Actor, Dot};
+use causal::{Actor, CausalContext, Dot};
 use serde_json::Value;
 
 use crate::kernel::repair::{Address, Link};
 use crate::types::json::Json;
 use crate::types::json::align::ID_NAMES;
+use crate::types::json::flat::Flat;
 use crate::{DotStore as _, Edit, Error, PathSegment};
 
 /// A callback that gets a place with its address, and whether it is an element that was removed.
@@ -79,22 +80,27 @@ impl<A: Actor> Json<A> {
 
     /// Visits this place and all inside it, by ascending address.
     pub(super) fn each_place<'j>(&'j self, visit: &mut Visit<'_, 'j, A>) {
-        self.visit_places(&mut Vec::new(), false, true, visit);
+        self.visit_places(&mut Vec::new(), false, &|_| true, visit);
     }
 
     /// Like [`Self::each_place`], for a search for notes and counters. It leaves out flat values, which have neither.
     pub(super) fn each_open_place<'j>(&'j self, visit: &mut Visit<'_, 'j, A>) {
-        self.visit_places(&mut Vec::new(), false, false, visit);
+        self.visit_places(&mut Vec::new(), false, &|_| false, visit);
+    }
+
+    /// Like [`Self::each_place`], for a search for these dots. It leaves out the flat values that have none of them.
+    pub(super) fn each_place_with<'j>(&'j self, dots: &CausalContext<A>, visit: &mut Visit<'_, 'j, A>) {
+        self.visit_places(&mut Vec::new(), false, &|flat| !flat.is_outside(dots), visit);
     }
 
     fn visit_places<'j>(
         &'j self,
         address: &mut Address<A>,
         is_removed: bool,
-        unpacks: bool,
+        unpacks: &dyn Fn(&Flat<A>) -> bool,
         visit: &mut Visit<'_, 'j, A>,
     ) {
-        if !unpacks && self.fields.flat().is_some() {
+        if self.fields.flat().is_some_and(|flat| !unpacks(flat)) {
             return;
         }
         visit(address, self, is_removed);

@@ -13,6 +13,7 @@ use causal::{Actor, CausalContext, Dot, Hlc};
 
 use crate::kernel::renaming::{Pairs, after, old_side, push_pair};
 use crate::kernel::repair::Address;
+use crate::kernel::runs::{overlap, run_of};
 use crate::types::json::Json;
 use crate::types::json::moves::graph::{Dots, overlaps};
 use crate::types::json::notes::{Kind, Note};
@@ -25,6 +26,8 @@ pub(super) struct Reinsertion<A> {
     pub(super) copies: Pairs<A>,
     /// The characters that a repair has removed in favour of copies. That is no erasure of them.
     pub(super) replaced: Dots<A>,
+    /// Whether a repair has made the copies of characters, and not an undo. Unlike `replaced`, it outlives a move.
+    is_shift: bool,
 }
 
 /// An element of a text or an array, or its tombstone.
@@ -40,6 +43,24 @@ pub(super) type Shifts<A> = BTreeMap<Dot<A>, Vec<Dot<A>>>;
 
 fn each_pair<A: Actor>(pairs: &Pairs<A>) -> impl Iterator<Item = (Dot<A>, Dot<A>)> {
     pairs.iter().flat_map(|(old, len, new)| (0..*len).map(move |offset| (after(old, offset), after(new, offset))))
+}
+
+/// Returns the pairs of characters that have come back equally often. In any other pair, the erasure of the first has been
+/// undone, and must not reach the second.
+fn with_equal_undos<A: Actor>(pairs: &Pairs<A>, notes: &[Reinsertion<A>]) -> Pairs<A> {
+    let mut undos = BTreeMap::<Dot<A>, usize>::new();
+    for note in notes {
+        for (old, new) in each_pair(&note.copies) {
+            undos.insert(new, undos.get(&old).unwrap_or(&0) + usize::from(!note.is_shift));
+        }
+    }
+    let mut equal = Pairs::new();
+    for (one, other) in each_pair(pairs) {
+        if undos.get(&one).unwrap_or(&0) == undos.get(&other).unwrap_or(&0) {
+            push_pair(&mut equal, one, 1, other);
+        }
+    }
+    equal
 }
 
 /// The first originals of the copies at one place.
@@ -74,7 +95,10 @@ impl<A: Actor> Json<A> {
         for (_, note) in self.notes(&[Kind::Kept]).into_iter().filter(|(_, note)| note.is_reinsertion()) {
             let rank = (note.at, note.id);
             let index = all.partition_point(|it| it.rank < rank);
-            all.insert(index, Reinsertion { rank, copies: note.pairs, replaced: note.hidden_dots });
+            all.insert(
+                index,
+                Reinsertion { rank, copies: note.pairs, replaced: note.hidden_dots, is_shift: !note.bytes.is_empty() },
+            );
         }
         all
     }
@@ -102,11 +126,21 @@ impl<A: Actor> Json<A> {
         self.position_of(dot).is_some_and(|(_, is_visible)| is_visible)
     }
 
+    /// Returns whether one of these dots is a character or a slot of this place, or its tombstone.
+    pub(super) fn has_entry_among(&self, dots: &Dots<A>) -> bool {
+        let mut is_found = false;
+        self.each_run(&mut |first, len, _| is_found |= overlap(dots, &first.actor, run_of(&first, len)).1);
+        is_found
+    }
+
     pub(super) fn entries(&self) -> Vec<Entry<A>> {
+        let is_text = self.is_text();
         let mut entries = Vec::new();
         self.each_run(&mut |first, len, mut left| {
-            let is_live = self.is_visible(&first);
+            let is_run_live = self.is_visible(&first);
             for dot in (0..len).map(|offset| after(&first, offset)) {
+                // A run of slots may hold stale ones.
+                let is_live = if is_text { is_run_live } else { self.is_visible(&dot) };
                 entries.push(Entry { dot: dot.clone(), left: left.replace(dot), is_live });
             }
         });
@@ -204,7 +238,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let Some(note) = self.new_note(Kind::Kept)? else { return Ok(()) };
         let latest = self.base.and_then(|place| place.reinsertions().pop()).map_or(0, |latest| latest.rank.0.0);
         let at = note.at.max(Hlc(latest.saturating_add(1)));
-        self.put_note(&Note { at, pairs: copies, hidden_dots: replaced, ..note })
+        let bytes = if replaced.is_empty() { Vec::new() } else { vec![1] };
+        self.put_note(&Note { at, bytes, pairs: copies, hidden_dots: replaced, ..note })
     }
 
     /// Makes the next repair of a text or an array with reinsertions, and returns whether there was one.
@@ -221,7 +256,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let duplicates = place.duplicates(&notes, &originals);
             if !duplicates.is_empty() {
                 self.at_address(&address, &mut |text| {
-                    text.note_shifted(duplicates.clone())?;
+                    text.note_shifted(with_equal_undos(&duplicates, &notes))?;
                     text.replace_characters(place, old_side(&duplicates), Pairs::new())
                 })?;
                 return Ok(true);
@@ -241,13 +276,13 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let mut copies = Pairs::new();
         for (left, dots) in shifts {
             copies.extend(if place.is_text() {
-                self.shown_text().characters().copy_behind(left, dots)?
+                self.shown_text().characters().copy_behind(left, dots, char::clone)?
             } else {
                 self.list().shift_slots(left, dots)?
             });
         }
+        self.note_shifted(copies.clone())?;
         if place.is_text() {
-            self.note_shifted(copies.clone())?;
             self.replace_characters(place, old_side(&copies), copies)
         } else {
             self.note_reinsertion(copies, Dots::new())

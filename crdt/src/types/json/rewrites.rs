@@ -2,7 +2,7 @@
 
 use causal::{Actor, CausalContext};
 
-use crate::kernel::renaming::{Pairs, Renaming};
+use crate::kernel::renaming::{Pairs, Renaming, old_side};
 use crate::kernel::runs::{collect, run_of};
 use crate::types::json::Json;
 use crate::types::json::notes::{Kind, Note};
@@ -49,6 +49,16 @@ impl<A: Actor> Rewrite<A> {
 }
 
 impl<A: Actor> Json<A> {
+    /// Returns the shifts of characters. An element may have several slots, so the removal of one must not reach its copy.
+    pub(super) fn shifted(&self) -> Vec<Rewrite<A>> {
+        let mut all = Vec::new();
+        for (_, shift) in self.shifts().into_iter().filter(|(_, shift)| !shift.is_of_slots) {
+            let replaced = old_side(&shift.copies);
+            all.push(Rewrite { replaced, names: shift.copies, ..Rewrite::new(1, CausalContext::new()) });
+        }
+        all
+    }
+
     pub(super) fn rewrites(&self) -> Vec<Rewrite<A>> {
         self.notes(&[Kind::Kept]).into_iter().map(|(_, note)| Rewrite::of(note)).chain(self.shifted()).collect()
     }

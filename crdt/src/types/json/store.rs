@@ -258,7 +258,7 @@ impl<A: Actor> DotStore for Json<A> {
             let moves = Moves::of(self, seen, derivation);
             Ok(moves.repair(root, findings)?
                 || root.repair_reinsertions(self)?
-                || moves.restore_order(root, findings)?)
+                || moves.review_copies(root, findings)?)
         };
         // A failure ends the search, and fails the edit.
         let is_made = Edit { base: Some(self), delta: &mut delta, session, depth: 0 }.or_fail_all(step);

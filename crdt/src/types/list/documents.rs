@@ -236,13 +236,14 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
         self.slots().insert_behind(slot, Some(new))
     }
 
-    /// Moves live slots directly behind another. They keep their times, so a concurrent move wins.
+    /// Moves live slots directly behind another. Each is one tick later than its original, so it wins against other copies of
+    /// that, and loses against a concurrent move.
     pub(crate) fn shift_slots(&mut self, left: &Dot<A>, slots: &[Dot<A>]) -> Result<Pairs<A>, Error<A>> {
         let Some(base) = self.base else { return Ok(Pairs::new()) };
         for slot in slots.iter().filter_map(|dot| base.slots.value_of(dot)) {
             self.slots().remove_hidden(&base.slots, &base.slots_of(&slot.item).into_iter().collect());
         }
-        self.slots().copy_behind(left, slots)
+        self.slots().copy_behind(left, slots, |slot| super::Slot { item: slot.item.clone(), at: slot.at.next(0) })
     }
 
     /// Returns the id of a new item that is not present, and that has the former index of another.

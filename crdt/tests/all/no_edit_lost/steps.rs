@@ -290,6 +290,8 @@ fn steps_of_an_edit_do_what_they_do_to_plain_json_after_any_merges() {
 
 #[test]
 fn undo_and_redo_of_an_edit_with_several_steps_restore_its_values() {
+    // A scalar has come back in its place, and then moves.
+    check_undo(2_737);
     with_seeds(check_undo);
 }
 

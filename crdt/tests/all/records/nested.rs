@@ -38,6 +38,9 @@ const HISTORIES: &[(u64, &[Step])] = &[
     (2895, &[(1, Move(100, ItemsOf(2), 2)), (1, Remove(100)), (0, Vote(100)), (1, Move(1, Column(1), 10)), (0, Remove(1))]),
     (1373, &[(0, Sync), (1, Move(100, ItemsOf(2), 9)), (0, Migrate), (1, Undo), (0, Remove(1)), (0, Undo), (1, Restart), (0, Remove(1)), (1, Remove(1)), (0, Sync), (0, Undo)]),
     (1406, &[(1, Erase(100, 6)), (0, Move(100, ItemsOf(2), 8)), (1, Remove(2)), (0, Erase(100, 3)), (0, Sync), (0, Undo)]),
+    (723, &[(1, Remove(1)), (1, Undo), (0, Sync), (1, Sync), (0, Title(1)), (0, Remove(1)), (1, Sync), (0, Undo), (1, Erase(2, 1)), (1, Undo)]),
+    (325, &[(0, Move(100, ItemsOf(2), 9)), (0, Move(1, Column(1), 0)), (0, Move(100, ItemsOf(1), 2)), (0, Type(2, 1)), (1, Move(100, ItemsOf(2), 10)), (1, Insert(112, ItemsOf(2), 4)), (0, Migrate), (1, Sync), (1, Undo), (0, Insert(118, ItemsOf(2), 5)), (0, Sync), (0, Sync), (1, Restore(11)), (1, Title(1)), (1, Undo), (0, Move(1, Column(0), 8)), (1, Remove(100)), (0, Move(118, ItemsOf(1), 6)), (1, Type(1, 0)), (1, Erase(118, 5)), (1, Sync), (1, Sync), (0, Sync), (0, Remove(1)), (1, Undo), (1, Undo), (0, Sync), (0, Sync), (1, Undo), (0, Undo)]),
+    (1103, &[(1, Remove(100)), (0, Erase(100, 6)), (0, Remove(1)), (0, Undo), (1, Undo), (0, Undo)]),
 ];
 
 #[test]

@@ -8,40 +8,47 @@ use serde_json::json;
 use super::devices::Devices;
 use super::specification::{COLUMNS, Order};
 
+/// The number of kinds of step: up to erasures of letters, up to restarts, and all.
+const ERASURES: u8 = 11;
+const RESTARTS: u8 = 13;
+const ALL: u8 = 15;
+
 fn first_in(column: &str) -> [PathSegment; 2] {
     [PathSegment::Name(column.into()), PathSegment::Index(0)]
 }
 
-/// Returns the path of the only card, its letters and its items.
-fn card(board: &Json) -> ([PathSegment; 2], [Vec<usize>; 2]) {
+/// Returns the path of the only card, its letters, its items and its tags.
+fn card(board: &Json) -> ([PathSegment; 2], [Vec<usize>; 3]) {
     let path = COLUMNS.into_iter().map(first_in).find(|path| board.at(path).is_some()).unwrap();
     let card = board.at(&path).unwrap().to_value();
     let letters = card["notes"].as_str().unwrap().chars().map(|letter| letter as usize).collect();
     let items = card["items"].as_array().unwrap().iter().map(|item| item["id"].as_u64().unwrap() as usize).collect();
-    (path, [letters, items])
+    let mut tags: Vec<usize> = card["tags"].as_object().unwrap().keys().map(|tag| tag.parse().unwrap()).collect();
+    tags.sort_unstable();
+    (path, [letters, items, tags])
 }
 
-fn start(seed: u64) -> Devices {
-    let mut devices = Devices::new(2 * seed + 1, 3);
+fn start(seed: u64, has_node: bool) -> Devices {
+    let mut devices = Devices::new(2 * seed + u64::from(has_node), 3);
     devices.edit(0, &|root| {
-        root.set(json!({"todo": [{"id": 0, "items": []}], "doing": [], "done": []}))?;
+        root.set(json!({"todo": [{"id": 0, "items": [], "tags": {}}], "doing": [], "done": []}))?;
         root.at(&first_in("todo"), |card| card.key("notes").set_text(""))
     });
-    (0..3).for_each(|who| devices.sync_with_node(who));
+    (0..3).for_each(|who| if has_node { devices.sync_with_node(who) } else { devices.sync([who, (who + 1) % 3]) });
     devices
 }
 
-fn check(seed: u64, has_erasures: bool) {
-    let kinds = if has_erasures { 11 } else { 8 };
+fn check(seed: u64, kinds: u8, has_node: bool) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut devices = start(seed);
+    let mut devices = start(seed, has_node);
     let mut order = Order::default();
     let mut expected = BTreeSet::new();
     for letter in 'A'..'e' {
         let is_end = letter >= '_';
         let who = if is_end { letter as usize % 3 } else { random.usize(..3) };
         let (path, sequences) = card(devices.json(who));
-        let [in_text, in_array] = sequences.each_ref().map(|all| all.len().min(random.usize(..=2 * all.len())));
+        let [in_text, in_array] =
+            [&sequences[0], &sequences[1]].map(|all| all.len().min(random.usize(..=2 * all.len())));
         let to = first_in(COLUMNS[random.usize(..3)]);
         let kind = if is_end { 7 } else { random.u8(..kinds) };
         match kind {
@@ -55,41 +62,98 @@ fn check(seed: u64, has_erasures: bool) {
                 devices.edit(who, &|root| root.at(&path, |it| it.key("notes").text().remove(in_text - 1..in_text)));
                 expected.remove(&sequences[0][in_text - 1]);
             }
-            _ => devices.sync_with_node(who),
+            11 if in_array > 0 => {
+                devices.edit(who, &|root| root.at(&path, |it| it.key("items").array().remove(in_array - 1)));
+                expected.remove(&sequences[1][in_array - 1]);
+            }
+            12 => devices.restart(who),
+            13 => devices
+                .edit(who, &|root| root.at(&path, |it| it.key("tags").key((letter as u32).to_string()).set(true))),
+            14 if !sequences[2].is_empty() => {
+                devices.edit(who, &|root| root.at(&path, |it| it.key("tags").remove(&sequences[2][0].to_string())));
+                expected.remove(&sequences[2][0]);
+            }
+            _ if has_node => devices.sync_with_node(who),
+            _ => devices.sync([who, (who + 1) % 3]),
         }
-        if kind < 3 {
+        if kind < 3 || kind == 13 {
             expected.insert(letter as usize);
         }
         let (path, shown) = card(devices.json(who));
         println!("{who}: step {kind} gives {shown:?} in {}", path[0]);
         assert!(shown.iter().all(|sequence| order.admits(sequence)), "seed {seed}");
     }
+    assert!((1..3).all(|who| devices.json(who).to_value() == devices.json(0).to_value()), "seed {seed} diverges");
     let mut shown = card(devices.json(0)).1.concat();
     shown.sort_unstable();
     assert_eq!(shown, Vec::from_iter(expected), "seed {seed}");
 }
 
-/// With `RECORDS_WITH_ERASURES` set, the devices also erase, and move more often. Some seeds then show the known bug of `docs/documents.md`.
 #[test]
-fn concurrent_insertions_keep_their_order_through_moves() {
+fn edits_of_three_devices_keep_their_order_and_their_erasures_through_moves() {
     for seed in seeds::range(1_000) {
-        check(seed, std::env::var_os("RECORDS_WITH_ERASURES").is_some());
+        check(seed, [ERASURES, ALL][seed as usize % 2], true);
     }
 }
 
 #[test]
-fn erasure_reaches_a_letter_that_was_inserted_again_and_has_moved_on() {
-    check(549, true);
+fn third_move_brings_no_erased_letter_back() {
+    for seed in [23, 359, 549, 825, 1_201] {
+        check(seed, ERASURES, true);
+    }
+    check(1_850, RESTARTS, true);
 }
 
 #[test]
-fn device_whose_follower_has_swapped_anchors_goes_on_syncing() {
-    check(1_620, true);
+fn third_move_brings_no_removed_member_back() {
+    for seed in [434, 1_016, 1_551, 3_686] {
+        check(seed, ALL, true);
+    }
+}
+
+#[test]
+fn element_that_two_peers_have_shifted_keeps_a_slot() {
+    check(1_727, ERASURES, false);
+}
+
+/// A node may read changes before their causes, and repair in between.
+#[test]
+fn copy_that_arrives_after_the_note_of_it_is_no_erasure() {
+    let [mut ann, mut bob, mut cleo, mut reader] =
+        [1, 2, 3, 4].map(|actor| crdt::Replica::<Json>::new(causal::Minter::once(ActorId(actor))));
+    let created = ann.edit(|root| root.set(json!({"todo": [{"id": 0}], "doing": [], "done": []}))).unwrap();
+    bob.apply(&created).unwrap();
+    let moved = ann.edit_at(2, |root| root.move_value(&first_in("todo"), &first_in("done"))).unwrap();
+    let owned = bob.edit(|root| root.at(&first_in("todo"), |it| it.key("owner").set("Bob"))).unwrap();
+    for delta in [&created, &owned] {
+        cleo.apply(delta).unwrap();
+    }
+    let lost = cleo.edit_at(1, |root| root.move_value(&first_in("todo"), &first_in("doing"))).unwrap();
+    ann.apply(&owned).unwrap();
+    let followed = ann.repair(3).unwrap();
+    ann.apply(&lost).unwrap();
+    let merged = ann.repair(4).unwrap();
+
+    for batch in [[vec![created, owned, lost, moved], merged].concat(), followed] {
+        batch.iter().for_each(|delta| reader.apply(delta).unwrap());
+        reader.repair(5).unwrap();
+    }
+    assert_eq!(reader.to_value()["done"], json!([{"id": 0, "owner": "Bob"}]));
+}
+
+#[test]
+fn concurrent_shifts_end_in_the_order_that_was_shown() {
+    for seed in [591, 1_620, 1_954, 2_863, 2_891, 4_134] {
+        check(seed, ERASURES, true);
+    }
+    for seed in [2_860, 2_979] {
+        check(seed, RESTARTS, true);
+    }
 }
 
 #[test]
 fn erasure_of_a_letter_that_a_losing_move_has_brought_follows_a_third_move() {
-    let mut devices = start(0);
+    let mut devices = start(0, true);
     let move_to = |devices: &mut Devices, who, column| {
         devices.edit(who, &|root| root.move_value(&first_in("todo"), &first_in(column)));
     };
@@ -104,5 +168,5 @@ fn erasure_of_a_letter_that_a_losing_move_has_brought_follows_a_third_move() {
     for who in [0, 1, 2, 0, 1] {
         devices.sync_with_node(who);
     }
-    assert_eq!(devices.json(0).to_value()["doing"], json!([{"id": 0, "items": [], "notes": ""}]));
+    assert_eq!(devices.json(0).to_value()["doing"], json!([{"id": 0, "items": [], "notes": "", "tags": {}}]));
 }

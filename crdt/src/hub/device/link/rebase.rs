@@ -67,27 +67,13 @@ impl<T: Storage, C: Content> Device<T, C> {
         !merged.has_anchors_of(&state.part(&only_ours), &CausalContext::new())
     }
 
-    /// Returns whether an unsent change has taken edits along a move. The node checks their anchors while those still show,
-    /// and so may find them swapped although they are adjacent tombstones here.
+    /// Returns whether an unsent change has taken edits along a move. An insert can find its two neighbours in the other
+    /// order there, which a node of 0.4.0 refuses.
     pub(super) fn has_unsent_followers(&self) -> bool {
         let mut deltas = self.unsent_changes().into_iter().filter_map(|it| Delta::<C>::from_own_bytes(&it.delta).ok());
         deltas.any(|delta| {
             held(delta.touched()).runs().any(|(_, run)| (FIRST_DERIVED..FIRST_MIGRATED).contains(&run.first))
         })
-    }
-
-    /// Returns whether an unsent change has anchors that no node will accept. An insert that follows a move can find its two
-    /// neighbours in the other order there.
-    pub(super) fn has_unsent_without_anchors(&self) -> bool {
-        let state = self.durable.state();
-        for change in self.unsent_changes() {
-            if let Ok(delta) = Delta::<C>::from_own_bytes(&change.delta)
-                && !state.has_anchors_of(delta.touched(), &CausalContext::new())
-            {
-                return true;
-            }
-        }
-        false
     }
 
     /// Returns the unconfirmed changes that the history still has.

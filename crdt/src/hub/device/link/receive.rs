@@ -44,7 +44,6 @@ impl<T: Storage, C: Content> Device<T, C> {
             (ProblemKind::ActorReused, Rebasing::No) => link.begin_rebase(),
             // These concern the replica that the rebase is about to replace.
             (ProblemKind::ActorReused | ProblemKind::Missing, Rebasing::Waiting) => {}
-            (ProblemKind::Missing, _) if self.has_unsent_without_anchors() => link.begin_rebase(),
             (ProblemKind::Missing, Rebasing::No) if self.has_unsent_followers() => link.begin_rebase(),
             (ProblemKind::Forbidden, _) if link.is_waiting && self.has_only_initial_change() => {
                 link.is_waiting = false;

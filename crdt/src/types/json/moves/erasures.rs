@@ -44,7 +44,7 @@ impl<A: Actor> Moves<'_, A> {
         // Edits inside an element go before its removal, so that a conflict of its copy has them.
         let all = self.state.dots();
         let erased = self.with_all_copies(erased, &Dots::new(), &passages, &mut findings.removed_elements);
-        let mut live = erased.intersection(&all);
+        let mut live = self.without_needed_slots(erased.intersection(&all));
         if live.is_empty() {
             let dropped = findings.journal.dropped.clone();
             live = self.with_all_copies(dropped, &erased, &passages, &mut findings.removed_elements).intersection(&all);
@@ -55,6 +55,23 @@ impl<A: Actor> Moves<'_, A> {
         let spared = self.spare_whole_values(&mut live);
         self.erase(root, &live, &spared)?;
         Ok(true)
+    }
+
+    /// Spares the slots at which elements show, unless those are erased too. Dots decide between two slots of one time, so
+    /// the slot that was stale in one copy of an array may be the only one left in another.
+    fn without_needed_slots(&self, erased: Dots<A>) -> Dots<A> {
+        let mut needed = Dots::new();
+        if !erased.is_empty() {
+            self.state.each_place_with(&erased, &mut |_, place, _| {
+                let Some(list) = place.fields.array.store().filter(|_| place.has_entry_among(&erased)) else { return };
+                for (id, _, is_present) in list.stored_items() {
+                    if is_present && !erased.contains(id) {
+                        needed.extend(list.slot_of_item(id));
+                    }
+                }
+            });
+        }
+        erased.minus(&needed)
     }
 
     /// Makes conflicts of removed elements that have moved to members, where they had these dots.

@@ -40,6 +40,13 @@ pub(super) struct Way<'m, A> {
     pub(super) now: Address<A>,
 }
 
+impl<A: Actor> Way<'_, A> {
+    /// Returns the index at which the way of a move's value leads through that move again.
+    pub(super) fn end_of_cycle(&self, first: &Move<A>) -> Option<usize> {
+        self.moves.iter().position(|next| next.id() == first.id() && next.source == first.source)
+    }
+}
+
 impl<A: Actor> Moves<'_, A> {
     /// Copies the edits at sources to the destinations of their moves. Those of an inner source go first. One step takes as
     /// many as have nothing to do with each other.
@@ -63,7 +70,7 @@ impl<A: Actor> Moves<'_, A> {
             if !changed.is_empty() && !is_apart {
                 break;
             }
-            if let Some(end) = way.moves.iter().position(|next| next.id() == it.id() && next.source == it.source) {
+            if let Some(end) = way.end_of_cycle(it) {
                 if self.break_cycle(root, &way.moves[..=end], findings)? {
                     return Ok(true);
                 }
@@ -259,7 +266,6 @@ impl<A: Actor> Moves<'_, A> {
         if copy.is_sound() {
             root.at_address(target, &mut |place| place.put_copy(&copy))?;
         }
-        findings.followed.union(&copy.dots);
         Ok(copy.dots)
     }
 }

@@ -7,7 +7,7 @@ use causal::{Actor, CausalContext, Dot};
 use crate::kernel::renaming::{Derivation, Renaming};
 use crate::kernel::repair::{Address, Findings, Link, renamed};
 use crate::types::json::Json;
-use crate::types::json::moves::notes::{Arrival, Departure, Stamp};
+use crate::types::json::moves::notes::{Arrival, Departure, Shift, Stamp};
 use crate::types::json::notes::Kind;
 use crate::{Edit, Error};
 
@@ -56,13 +56,22 @@ pub(crate) struct Moves<'j, A: Actor> {
     pub(super) arrivals: BTreeMap<Dot<A>, (Address<A>, Arrival<A>)>,
     /// The places that may have notes of lost moves.
     pub(super) contested: Vec<(Address<A>, &'j Json<A>)>,
+    /// All shifts, with the dots of their notes.
+    pub(super) shifts: Vec<(&'j Dot<A>, Shift<A>)>,
 }
 
 impl<'j, A: Actor> Moves<'j, A> {
     /// O(places that have been edited).
     pub(crate) fn of(state: &'j Json<A>, seen: &'j Dots<A>, derivation: Derivation<A>) -> Self {
-        let mut moves =
-            Self { state, seen, derivation, all: Vec::new(), arrivals: BTreeMap::new(), contested: Vec::new() };
+        let mut moves = Self {
+            state,
+            seen,
+            derivation,
+            all: Vec::new(),
+            arrivals: BTreeMap::new(),
+            contested: Vec::new(),
+            shifts: Vec::new(),
+        };
         state.each_open_place(&mut |address, place, is_removed| moves.add_place(address, place, is_removed));
         moves
     }
@@ -71,6 +80,7 @@ impl<'j, A: Actor> Moves<'j, A> {
         if place.has_note(Kind::Overruled) || place.has_note(Kind::Listed) {
             self.contested.push((address.to_vec(), place));
         }
+        self.shifts.extend(place.shifts());
         let departures = place.departures();
         let mut moves = Vec::<Move<A>>::new();
         for (_, note) in departures.iter().filter(|(_, note)| !note.is_follower) {

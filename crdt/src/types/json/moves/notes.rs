@@ -2,14 +2,13 @@
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
-use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming, old_side};
+use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming};
 use crate::types::json::Json;
 use crate::types::json::notes::{Kind, Note};
-use crate::types::json::rewrites::Rewrite;
 use crate::{Edit, Error};
 
 /// The key of a note that stays at its place, and belongs to no move. It has an [inherited rank](Edit::inherit_rank), or
-/// [shifted characters](Json::shifted).
+/// a [`Shift`].
 const NO_MOVE: u64 = 0;
 
 /// Orders the moves of one value: by the number of times that it had come back from a removal, and then by time.
@@ -84,6 +83,8 @@ pub(crate) struct Departure<A> {
     /// Whether these are edits that have followed the move, and not what it took itself.
     pub(crate) is_follower: bool,
     pub(crate) taken: CausalContext<A>,
+    /// Those of `taken` that were erased in the copy of a losing move, and so have got no copy.
+    pub(crate) erased: CausalContext<A>,
     /// The names of the copies. Any other dot gets a derived name.
     pub(crate) names: Pairs<A>,
     /// Whether all concurrent edits at the source follow. They do not if a member holds another value too.
@@ -102,10 +103,11 @@ impl<A: Actor> Departure<A> {
     }
 
     fn of(note: Note<A>) -> Self {
-        let is_of_removed = !note.hidden_dots.is_empty();
+        let is_of_removed = note.dots.is_empty() && !note.hidden_dots.is_empty();
         Self {
             stamp: Stamp::of(&note),
             is_follower: note.kind == Kind::Followed,
+            erased: note.hidden_dots.intersection(&note.dots),
             taken: if is_of_removed { note.hidden_dots } else { note.dots },
             names: note.pairs,
             takes_all: note.len > 0,
@@ -123,6 +125,7 @@ impl<A: Actor> Departure<A> {
             note.hidden_dots = self.taken.clone();
         } else {
             note.dots = self.taken.clone();
+            note.hidden_dots = self.erased.clone();
         }
         note.pairs = self.names.clone();
         note.len = self.takes_all.into();
@@ -177,6 +180,13 @@ impl<A: Actor> LostMove<A> {
     }
 }
 
+/// At a text or an array: a repair has replaced characters or slots by copies.
+#[derive(Clone, Debug)]
+pub(crate) struct Shift<A> {
+    pub(crate) copies: Pairs<A>,
+    pub(crate) is_of_slots: bool,
+}
+
 /// Each function returns the notes at this place, with their own dots.
 impl<A: Actor> Json<A> {
     pub(crate) fn departures(&self) -> Vec<(&Dot<A>, Departure<A>)> {
@@ -208,16 +218,12 @@ impl<A: Actor> Json<A> {
         lost
     }
 
-    /// Returns the characters that repairs have replaced by copies here. The text may have moved on since.
-    pub(in crate::types::json) fn shifted(&self) -> Vec<Rewrite<A>> {
+    /// Returns the characters or slots that repairs have replaced by copies here. The text may have moved on since.
+    pub(crate) fn shifts(&self) -> Vec<(&Dot<A>, Shift<A>)> {
         let mut all = Vec::new();
-        for (_, note) in self.notes(&[Kind::Followed]) {
+        for (dot, note) in self.notes(&[Kind::Followed]) {
             if note.key == NO_MOVE && !note.pairs.is_empty() {
-                all.push(Rewrite {
-                    replaced: old_side(&note.pairs),
-                    names: note.pairs,
-                    ..Rewrite::new(1, CausalContext::new())
-                });
+                all.push((dot, Shift { copies: note.pairs, is_of_slots: note.len > 0 }));
             }
         }
         all
@@ -242,10 +248,14 @@ impl<A: Actor> Json<A> {
 }
 
 impl<A: Actor> Edit<'_, Json<A>> {
-    /// Notes that characters were replaced by copies. A concurrent erasure of them passes this place on its way to those.
+    /// Notes a [`Shift`]. A concurrent erasure of the characters passes this place on its way to their copies.
     pub(crate) fn note_shifted(&mut self, copies: Pairs<A>) -> Result<(), Error<A>> {
+        if copies.is_empty() {
+            return Ok(());
+        }
         let Some(note) = self.new_note(Kind::Followed)? else { return Ok(()) };
-        self.put_note(&Note { at: Hlc(0), key: NO_MOVE, pairs: copies, ..note })
+        let len = u64::from(!self.base.is_some_and(Json::is_text));
+        self.put_note(&Note { at: Hlc(0), key: NO_MOVE, len, pairs: copies, ..note })
     }
 
     /// Notes the rank that this element had before it came here with its container.

@@ -28,9 +28,9 @@ impl<A: Actor> Removed<A> {
         // A number that was only added to has no atom.
         let is_whole =
             element.has_atoms() || (element.shows() && !element.is_remnant() && !element.has_note(Kind::Moved));
-        let (omitted, dropped, seen) = Default::default();
+        let (omitted, outdated, dropped, seen) = Default::default();
         let rank = element.last_rank().0;
-        Self { number: 0, is_own: false, is_whole, rank, contents: Box::new(element), omitted, dropped, seen }
+        Self { number: 0, is_own: false, is_whole, rank, contents: Box::new(element), omitted, outdated, dropped, seen }
     }
 
     /// Adds the edits of another version, such as those that have come to its place since.
@@ -46,8 +46,9 @@ impl<A: Actor> Removed<A> {
     /// Returns it as it would be at the destination of a move.
     pub(crate) fn renamed(&self, renaming: &Renaming<A>) -> Self {
         let contents = Box::new(self.contents.renamed_state(renaming));
-        let [omitted, dropped, seen] = [&self.omitted, &self.dropped, &self.seen].map(|dots| renaming.dots(dots));
-        Self { contents, omitted, dropped, seen, ..*self }
+        let [omitted, outdated, dropped, seen] =
+            [&self.omitted, &self.outdated, &self.dropped, &self.seen].map(|dots| renaming.dots(dots));
+        Self { contents, omitted, outdated, dropped, seen, ..*self }
     }
 
     /// Returns those dots of another version of the element that were erased in this one.
@@ -186,6 +187,7 @@ impl<A: Actor> Moves<'_, A> {
                 passages.push(Passage { through: next, dots });
                 if is_own_move {
                     moved.dropped = Dots::new();
+                    moved.outdated = self.renaming(next).dots(&next.note.taken);
                 } else {
                     // Another copy of the container may still have them.
                     journal.dropped.union(&moved.dropped);
@@ -251,6 +253,10 @@ impl<A: Actor> Moves<'_, A> {
         for it in self.all.iter().filter(|it| it.has_vacated) {
             let Some(removed) = findings.journal.removed.get(&it.source) else { continue };
             let mut edits = removed.contents.cargo().minus(&removed.omitted);
+            // The author of a revival knows better what was erased before the removal.
+            if it.note.is_of_removed {
+                edits = edits.minus(&removed.outdated);
+            }
             // What another move has copied comes from that copy, where it may have been erased since.
             for rival in self.around(&it.source) {
                 edits = edits.minus(&rival.carried);
@@ -275,7 +281,8 @@ impl<A: Actor> Moves<'_, A> {
     /// Returns whether edits that were removed at the source of a move belong at its destination, as a value or as a conflict.
     fn must_keep(&self, it: &Move<A>, edits: &Dots<A>, findings: &Findings<A>) -> bool {
         let (Some(way), Some(target)) = (self.way(it, findings), self.destination(it.id())) else { return false };
-        if !self.has_room(it, &way) {
+        // A cycle is broken first, or the value would follow into itself.
+        if !self.has_room(it, &way) || way.end_of_cycle(it).is_some() {
             return false;
         }
         if is_member(&way.now) {

@@ -44,13 +44,10 @@ impl<A: Actor> Moves<'_, A> {
                 let Some(copy) = self.unmerged_copy(winner, loser, findings) else { continue };
                 let mut redirected = self.redirect(winner, loser, copy.clone(), &findings.journal);
                 let cargo = self.losing_cargo(&mut redirected, loser, target);
+                redirected.note.erased = self.erased_at(&copy, &redirected.note.taken);
                 // A container that has moved without an element has an empty place for it, which nobody has removed.
                 if let (Some(Link::Item(id)), false) = (winner.source.last(), loser.source == winner.source) {
                     redirected.note.takes_all &= loser.carried.contains(id);
-                }
-                // The losing copy may bring characters that were inserted again.
-                if let Some(place) = self.state.place_at(target) {
-                    place.note_orders(target, findings);
                 }
                 self.remember_if_target_is_removed(&redirected, findings);
                 let load = Load { from: self.state.place_at(&copy), dots: &cargo, note: redirected.note.clone() };
@@ -157,6 +154,16 @@ impl<A: Actor> Moves<'_, A> {
         }
         redirected.note.takes_all = true;
         cargo
+    }
+
+    /// Returns those of some dots of a value that are gone, and have not moved on.
+    fn erased_at(&self, address: &[Link<A>], dots: &Dots<A>) -> Dots<A> {
+        let live = self.state.place_at(address).map(Json::dots).unwrap_or_default();
+        let mut erased = dots.intersection(self.seen).minus(&live);
+        for it in self.around(address).into_iter().chain(self.inside(address)) {
+            erased = erased.minus(&it.carried);
+        }
+        erased
     }
 
     /// Notes with the value at an address that a move of it has lost.

@@ -43,6 +43,15 @@ impl<A: Actor> Observer<'_, A> {
             self.findings.journal.removed.remove(&self.address);
             return scope;
         }
+        // An element that has come back in its place leaves with its present contents, and not with those of its removal.
+        if let Some(removed) = self.findings.journal.removed.get(&self.address)
+            && !element.presence.is_empty()
+            && self.is_moved(theirs)
+            && removed.is_whole
+            && !overlaps(&removed.contents.dots(), &ours.dots())
+        {
+            self.findings.journal.removed.remove(&self.address);
+        }
         let was_removed = is_absent && self.was_removed(element, outer);
         let is_remembered = is_absent && self.findings.journal.removed.contains_key(&self.address);
         if outer.discarded_at.is_some_and(|depth| self.has_escaped(ours, depth)) {
