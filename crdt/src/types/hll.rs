@@ -82,14 +82,22 @@ impl Hll {
     /// assert_eq!(crdt::Hll::from_registers([1, 2, 3]), None);
     /// ```
     pub fn from_registers(ranks: impl IntoIterator<Item = u8>) -> Option<Self> {
-        let (mut hll, mut count) = (Self::default(), 0);
-        for (register, rank) in (0..=REGISTERS as u16).zip(ranks) {
-            if rank > 0 {
-                Self::is_possible(register, rank).then(|| hll.raise(register, rank))?;
-            }
-            count += 1;
+        let ranks: Box<[u8]> = ranks.into_iter().take(REGISTERS + 1).collect();
+        if ranks.len() != REGISTERS || ranks.iter().copied().fold(0, u8::max) > MAX_RANK {
+            return None;
         }
-        (count == REGISTERS).then_some(hll)
+        let in_use: u16 = ranks.iter().map(|rank| u16::from(*rank > 0)).sum();
+        let dense = Self { registers: Registers::Dense(ranks) };
+        if usize::from(in_use) > MAX_SPARSE { Some(dense) } else { Self::from_ranks(dense.iter()) }
+    }
+
+    /// Returns the values of all registers, as [`Self::from_registers`] takes them.
+    #[must_use]
+    pub fn to_registers(&self) -> Vec<u8> {
+        match &self.registers {
+            Registers::Dense(registers) => registers.to_vec(),
+            Registers::Sparse(_) => (0..REGISTERS as u16).map(|register| self.get(register)).collect(),
+        }
     }
 
     /// Builds a sketch from the numbers and values of its registers in use. Returns `None` if one is out of range.
@@ -172,6 +180,9 @@ impl Hll {
 
 impl Lattice for Hll {
     fn join(&mut self, other: &Self) {
+        if let (Registers::Dense(own), Registers::Dense(others)) = (&mut self.registers, &other.registers) {
+            return own.iter_mut().zip(others).for_each(|(own, other)| *own = (*own).max(*other));
+        }
         for (register, rank) in other.iter() {
             self.raise(register, rank);
         }

@@ -63,8 +63,9 @@ pub(super) fn patch_of_dense(value: &[u8], hashes: impl Iterator<Item = u64>) ->
 pub(super) fn encode(hll: &Hll) -> Vec<u8> {
     encode_sparse(hll).unwrap_or_else(|| {
         let mut value = header(DENSE);
-        value.resize(DENSE_BYTES, 0);
-        hll.ranks().for_each(|(register, rank)| _ = raise(&mut value[offset_of(register)..], register, rank));
+        for [first, second, third, fourth] in hll.to_registers().as_chunks().0 {
+            value.extend_from_slice(&[first | second << 6, second >> 2 | third << 4, third >> 4 | fourth << 2]);
+        }
         value
     })
 }
@@ -104,7 +105,8 @@ pub(super) fn decode(value: &[u8]) -> Option<Hll> {
                 let bits = u32::from_le_bytes([*low, *middle, *high, 0]);
                 [0, 6, 12, 18].map(|shift| (bits >> shift & 63) as u8)
             };
-            Hll::from_registers(registers.as_chunks().0.iter().flat_map(four))
+            let ranks: Vec<[u8; 4]> = registers.as_chunks().0.iter().map(four).collect();
+            Hll::from_registers(ranks.into_flattened())
         }
         ([SPARSE, ..], mut rest) => {
             let (mut ranks, mut next) = (Vec::new(), 0);
