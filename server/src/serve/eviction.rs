@@ -39,7 +39,9 @@ pub(super) async fn make_room(node: &Arc<Node>, feeds: &mut FeedShrinker) -> boo
     while has_evicted && node.share_to_evict() > 0.0 && node.may_make_room() {
         feeds.keep_pace(node).await;
         let may_evict = node.config.eviction() != EvictionPolicy::Noeviction;
-        has_evicted = (may_evict && evict_round(node).await) || feeds.shrink_now(may_evict, node).await;
+        has_evicted = node.share_to_evict() == 0.0
+            || (may_evict && evict_round(node).await)
+            || feeds.shrink_now(may_evict, node).await;
         node.memory.is_eviction_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
         node.memory.eviction_done.notify_waiters();
     }

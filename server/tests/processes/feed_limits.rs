@@ -64,6 +64,20 @@ fn deletions_in_a_feed_give_way_without_an_eviction_policy() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
+fn deletions_in_a_feed_evict_no_key_of_a_cache_that_has_room() {
+    let node = in_memory(&["--maxdisk", "2mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = node.client();
+    start_feed(&mut client);
+    write(&mut client, 0..500, 400);
+    for number in 500..9_000 {
+        write(&mut client, number..number + 1, 400);
+        client.run(&format!("DEL k{number:0400}"));
+    }
+    assert_eq!(client.run("DBSIZE"), "500");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
 fn cursor_stays_short_and_exact_through_restarts_and_works_at_another_node() {
     let data = tempfile::tempdir().unwrap();
     let serve = || Process::serve(&data.path().join("a"), &["--timeout-ms", "20000"]);

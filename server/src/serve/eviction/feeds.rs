@@ -44,11 +44,21 @@ pub(in crate::serve) struct FeedShrinker {
     round: Option<JoinHandle<Deletions>>,
     /// The start of the last round, and the count of evicted keys then.
     started: Option<(Instant, u64)>,
+    /// The last time at which keys had to be evicted.
+    last_eviction: Option<Instant>,
 }
 
 impl FeedShrinker {
     /// Starts a round if one is due. If eviction has got far ahead of the last one, it first waits for that.
     pub(super) async fn keep_pace(&mut self, node: &Arc<Node>) {
+        // A node that has not been evicting may be full of deletions. Those go before any key does.
+        if self.last_eviction.is_none_or(|at| at.elapsed() > ROUND_INTERVAL) {
+            self.shrink_now(false, node).await;
+            if node.share_to_evict() == 0.0 {
+                return;
+            }
+        }
+        self.last_eviction = Some(Instant::now());
         if let Some((started_at, evicted)) = self.started {
             let is_behind =
                 node.stats.evicted_keys().abs_diff(evicted) > (node.memory.keys() / EVICTED_SHARE).max(MIN_EVICTED);
@@ -62,7 +72,7 @@ impl FeedShrinker {
         self.start(false, node);
     }
 
-    /// Runs a round for a node that has no key to evict. Returns whether that has made room.
+    /// Runs a round and waits for it. Returns whether that has made room.
     pub(super) async fn shrink_now(&mut self, may_remove_all: bool, node: &Arc<Node>) -> bool {
         let before = node.memory.stored_bytes();
         self.finish().await;
