@@ -36,6 +36,7 @@
 //! (`partition::expiry`) until a write or a background sweep removes them. A field may also have TTLs of its own, in its
 //! cell (`partition::field_expiry`).
 
+pub(crate) mod carry;
 pub(crate) mod feed;
 pub(crate) mod namespace;
 pub(crate) mod patch;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
+use crate::model::carry::Run;
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::quorum::Route;
@@ -160,7 +161,9 @@ impl Observed {
     /// Returns the context of a client that has read the whole cell.
     #[must_use]
     pub fn of(cell: &CellState) -> Self {
-        Self { context: cell.live.dots().copied().collect(), seen: reading::tallies(&cell.live).reset() }
+        let mut seen = reading::tallies(&cell.live).reset();
+        seen.extend(Run::all(&cell.live).iter().filter_map(Run::observed_carry));
+        Self { context: cell.live.dots().copied().collect(), seen }
     }
 }
 

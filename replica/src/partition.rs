@@ -27,6 +27,7 @@ mod feed;
 mod feed_index;
 mod field_expiry;
 mod field_index;
+mod fold;
 mod held;
 mod increment;
 pub(crate) mod inspect;
@@ -126,7 +127,7 @@ use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, Table, Txn};
 use crate::wal;
 
-pub(crate) use verify::{NO_TICKET, ScrubReport};
+pub(crate) use verify::{NO_TICKET, ScrubReport, Size};
 
 /// One replica of a partition. The fields that every request reads come first, so that they share cache lines.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use crate::core::{Action, Core, Now, TurnState};
 use crate::id::PartitionId;
-use crate::partition::{Evictable, Evicted};
+use crate::partition::{Evictable, Evicted, Size};
 use crate::store::Store;
 
 /// The size of the keys that a core holds. It leaves out the log of writes that other nodes have missed, and partitions
@@ -17,13 +17,16 @@ pub struct Usage {
     pub bytes: u64,
     /// The number of keys and cells.
     pub records: u64,
+    /// An estimate of the part of `bytes` that takes no memory, because the cells of a key share it.
+    pub shared_bytes: u64,
 }
 
 impl Usage {
     /// Records the change of a partition's size.
-    pub(super) fn adjust(&mut self, before: (u64, u64), after: (u64, u64)) {
-        self.bytes = (self.bytes + after.0).saturating_sub(before.0);
-        self.records = (self.records + after.1).saturating_sub(before.1);
+    pub(super) fn adjust(&mut self, before: Size, after: Size) {
+        self.bytes = (self.bytes + after.bytes).saturating_sub(before.bytes);
+        self.records = (self.records + after.records).saturating_sub(before.records);
+        self.shared_bytes = (self.shared_bytes + after.shared_bytes).saturating_sub(before.shared_bytes);
     }
 }
 
@@ -43,7 +46,7 @@ impl Core {
 
     pub(super) fn recompute_usage(&mut self) {
         self.storage_usage = Usage::default();
-        self.partitions.iter().for_each(|partition| self.storage_usage.adjust((0, 0), partition.size()));
+        self.partitions.iter().for_each(|partition| self.storage_usage.adjust(Size::default(), partition.size()));
     }
 
     /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.

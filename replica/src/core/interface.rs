@@ -93,7 +93,8 @@ pub struct Settings {
     /// The shortest interval between two comparisons of hash trees with the same replica.
     pub verify_every_ms: u64,
     /// The time after a node's restart before its earlier incarnations may be sealed. Writes made by a copy of its data
-    /// directory that stays unreachable for longer than this are lost.
+    /// directory that stays unreachable for longer than this are lost. Their parts of a counter are folded once those have
+    /// not changed for this long.
     pub over_after_ms: u64,
     /// While an owner is silent, a majority of the owners removes the keys that have been expired for this long. 0: never.
     pub expiry_grace_ms: u64,

@@ -112,8 +112,9 @@ impl Position {
     }
 
     fn unique(mut steps: Vec<u8>, dot: &Dot) -> Self {
-        let author = [&dot.actor.node.0.as_bytes()[..], &dot.actor.incarnation.0.to_be_bytes()].concat();
-        steps.extend_from_slice(&digest::hash_of(&author).to_be_bytes()[..6]);
+        let node = digest::fold(digest::OFFSET, dot.actor.node.0.as_bytes());
+        let author = digest::mix(digest::fold(node, &dot.actor.incarnation.0.to_be_bytes()));
+        steps.extend_from_slice(&author.to_be_bytes()[..6]);
         steps.extend_from_slice(&dot.counter.to_be_bytes()[3..]);
         // No position ends in 0: there is always room between two of them.
         steps.push(0x80);

@@ -128,10 +128,10 @@ impl Partition {
         }
         let record_len = spliced.as_ref().map(|(_, len)| *len).or(record.as_ref().map(Vec::len));
         let grown = open.size_delta_bytes + record_len.map_or(0, |len| (path.len() + len) as i64);
-        let mut growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        let mut growth = Growth::new(&path, grown, open.old_cell_count, open.record.cell_count);
         if open.key == feed::RETRACTIONS {
             self.has_new_retractions = record.is_some();
-            growth = Growth { bytes: 0, cells: 0 };
+            growth = Growth::default();
         }
         self.count_change(
             txn,
@@ -263,6 +263,7 @@ impl Partition {
         if !cell.state.residual.is_empty() {
             self.index_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
+        self.review_resets(txn, &open.key, &cell);
         self.checksums.cell_summary.add(open.key_hash, &cell.state.live, &self.meta.clock);
         if may_have_siblings(cell.id.kind, &cell.state.live) {
             self.caches.conflicts.get_mut().add(&open.key);

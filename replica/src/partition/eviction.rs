@@ -79,7 +79,7 @@ impl Partition {
         (from, count): (KeyHash, usize),
         now_ms: u64,
     ) -> Result<Vec<EvictionCandidate>, StoreError> {
-        if self.size().0 == 0 && self.meta.live_keys == 0 {
+        if self.size().bytes == 0 && self.meta.live_keys == 0 {
             return Ok(Vec::new());
         }
         let mut keys = BTreeSet::new();

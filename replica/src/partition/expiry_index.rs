@@ -176,13 +176,35 @@ impl Partition {
         let totals = if with_ttls { self.ttl_totals(txn)? } else { TtlTotals::default() };
         for (namespace, count) in Namespace::all().zip(&mut counts) {
             let at = namespace.index();
-            let stored = self.meta.keys_by_namespace.of(namespace, self.meta.live_keys);
-            let (listed, sum_ms) = totals[at];
-            count.keys = stored.saturating_sub(by_key[at] + by_fields[at]);
-            count.expiring = listed.saturating_sub(by_key[at]).min(count.keys);
-            count.ttl_ms = sum_ms.saturating_sub(u128::from(listed) * u128::from(now_ms));
+            *count = self.key_count(namespace, [by_key[at], by_fields[at]], totals[at], now_ms);
         }
         Ok(counts)
+    }
+
+    /// Counts the keys of a namespace, given those that have expired and its part of the expiry index.
+    fn key_count(
+        &self,
+        namespace: Namespace,
+        [by_key, by_fields]: [u64; 2],
+        (listed, sum_ms): (u64, u128),
+        now_ms: u64,
+    ) -> KeyCount {
+        let keys = self.meta.keys_by_namespace.of(namespace, self.meta.live_keys).saturating_sub(by_key + by_fields);
+        let ttl_ms = sum_ms.saturating_sub(u128::from(listed) * u128::from(now_ms));
+        KeyCount { keys, expiring: listed.saturating_sub(by_key).min(keys), ttl_ms }
+    }
+
+    /// Adds the partition's [census](Self::census) to a sum, if that needs no record. Returns whether it has.
+    pub(crate) fn add_known_census(&self, sum: &mut [KeyCount; Namespace::COUNT], now_ms: u64) -> bool {
+        if self.meta.live_keys == 0 {
+            return true;
+        }
+        let totals = self.caches.ttl_counts_and_sums.borrow();
+        let Some(totals) = totals.as_deref().filter(|_| !self.may_expire(now_ms)) else { return false };
+        for namespace in Namespace::all().take(1 + self.meta.keys_by_namespace.0.len()) {
+            sum[namespace.index()] += self.key_count(namespace, [0; 2], totals[namespace.index()], now_ms);
+        }
+        true
     }
 
     fn ttl_totals(&self, txn: &Txn<'_>) -> Result<TtlTotals, StoreError> {

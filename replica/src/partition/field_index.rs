@@ -177,6 +177,20 @@ impl Partition {
         Ok(of_key.expired_fields.len() as u64)
     }
 
+    /// Returns the names of the fields that [`Partition::expired_fields`] counts.
+    pub(super) fn expired_field_names(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        now_ms: u64,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        if self.expired_fields(txn, &self.open_with_stub(txn, key)?, now_ms)? == 0 {
+            return Ok(Vec::new());
+        }
+        let due = self.caches.due_fields.borrow();
+        Ok(due.by_key.get(key).into_iter().flat_map(|of_key| of_key.expired_fields.iter().cloned()).collect())
+    }
+
     /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
     pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<DueKeys, StoreError> {
         self.read_field_index(txn, until_ms)?;

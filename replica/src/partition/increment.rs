@@ -12,7 +12,7 @@ use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::{Labelled, PendingWrite, Put};
 use crate::store::Txn;
 
-/// Once an actor has this many addends in a cell, its next one absorbs them.
+/// Once a node has this many addends in a cell, its next one absorbs them.
 const MAX_ADDENDS: usize = 16;
 
 /// An increment.
@@ -114,9 +114,13 @@ impl Partition {
         }
         let live = &cell.state.live;
         let Amount::Exact(exact) = by else {
+            // An earlier incarnation may have absorbed its addends in an event that has yet to arrive.
+            let is_inherited = |dot: &Dot| dot.actor.node == self.me.node && self.has_all_earlier_incarnations();
             // A moved run must keep its label.
-            let is_own =
-                |dot: &Dot| dot.actor == self.me && live.get(dot).is_some_and(|entry| Label::run(dot, entry).is_none());
+            let is_own = |dot: &Dot| {
+                (dot.actor == self.me || is_inherited(dot))
+                    && live.get(dot).is_some_and(|entry| Label::run(dot, entry).is_none())
+            };
             let own: Vec<_> = number::addends(live).filter(|(dot, _)| is_own(dot)).collect();
             let text = by.text();
             let folded = if own.len() < MAX_ADDENDS { &[][..] } else { &own };
@@ -126,6 +130,8 @@ impl Partition {
             self.put_labelled(txn, open, cell, new, seen, pending);
             return Ok(());
         };
+        self.prepare_fold(txn, open, &mut cell, pending);
+        let live = &cell.state.live;
         match reading::tallies(live).increment(&self.mint(), exact) {
             Some((tally, replaced)) => {
                 self.change(txn, open, cell, Some(Content::Tally(tally)), replaced.into_iter().collect(), pending);

@@ -28,8 +28,9 @@ use crate::store::Txn;
 /// The most cells for which a read reserves memory before it is charged.
 const RESERVED_CELLS: u64 = 1_024;
 
-/// A rank further than `FAR_CELLS` from both ends uses the rank index, if there is one. An index is built if the
-/// distance also exceeds `1 / FAR_PART` of the cells.
+/// A rank further than `NEAR_CELLS` from both ends uses the rank index, if there is one. An index is built if the
+/// distance exceeds `FAR_CELLS`, and `1 / FAR_PART` of the cells.
+const NEAR_CELLS: u64 = 16;
 const FAR_CELLS: u64 = 512;
 const FAR_PART: u64 = 16;
 
@@ -83,6 +84,8 @@ fn with_ttl_cell(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
 struct Selection<'m> {
     cells: Vec<(CellId, CellState)>,
     memory_meter: &'m MemoryMeter,
+    /// The time of the read, if the key has fields that may have expired by then.
+    hides_fields_at_ms: Option<u64>,
 }
 
 impl Selection<'_> {
@@ -98,11 +101,11 @@ impl Selection<'_> {
         (kind, name): (CellKind, &[u8]),
         record: &[u8],
         actors: &ActorTable,
-    ) -> Result<&CellState, StoreError> {
+    ) -> Result<&mut CellState, StoreError> {
         let index = self.cells.len();
         self.cells.push((CellId { kind, name: name.to_vec() }, CellState::default()));
         key::unpack_cell_into(&mut self.cells[index].1, record, actors)?;
-        Ok(&self.cells[index].1)
+        Ok(&mut self.cells[index].1)
     }
 
     #[inline]
@@ -157,7 +160,10 @@ impl Partition {
         if expired == Expired::All {
             return Ok(Found::default());
         }
-        if has_due_fields && expired == Expired::Nothing && matches!(read, Read::Cells(_) | Read::Summary) {
+        if has_due_fields
+            && expired == Expired::Nothing
+            && matches!(read, Read::Cells(_) | Read::Summary | Read::After { .. } | Read::Before { .. })
+        {
             let hidden = self.expired_fields(txn, &open, now_ms)?;
             open.record
                 .live_cells_by_kind
@@ -173,7 +179,11 @@ impl Partition {
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = MemoryMeter::new(usize::MAX);
         let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
-        let mut selection = Selection { cells: Vec::new(), memory_meter: loading };
+        let mut selection = Selection {
+            cells: Vec::new(),
+            memory_meter: loading,
+            hides_fields_at_ms: has_due_fields.then_some(now_ms),
+        };
         self.select(txn, &open, loaded, &mut selection)?;
         loading.charge(0)?;
         let mut cells = selection.cells;
@@ -281,8 +291,8 @@ impl Partition {
         txn.check_budget(wanted)?;
         let to_end = count.saturating_sub(ranks.end);
         let distance = ranks.start.min(to_end);
-        let is_far =
-            distance > FAR_CELLS && (distance > count / FAR_PART || self.caches.rank_indexes.borrow().has(key, kind));
+        let is_far = distance > FAR_CELLS.max(count / FAR_PART)
+            || (distance > NEAR_CELLS && self.caches.rank_indexes.borrow().has(key, kind));
         // Sorted sets are ordered by score, not by name.
         if wanted > 0 && is_far && kind != CellKind::Score {
             let first =
@@ -317,7 +327,12 @@ impl Partition {
                 step += 1;
                 return Ok(ControlFlow::Continue(()));
             }
-            let is_present = reading::is_present(&ids.decode((kind, name), record, &self.actors)?.live);
+            let hides_at_ms = ids.hides_fields_at_ms.filter(|_| kind == CellKind::Field);
+            let cell = ids.decode((kind, name), record, &self.actors)?;
+            if let Some(now_ms) = hides_at_ms {
+                hide_field(cell, now_ms);
+            }
+            let is_present = reading::is_present(&cell.live);
             step += u64::from(is_present);
             if !is_present || step <= steps.start {
                 ids.cells.pop();

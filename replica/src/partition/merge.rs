@@ -258,6 +258,10 @@ impl Partition {
             && !self.has_seen(open, cell, &change.dot)
         {
             cell.state.live.insert(change.dot, entry.clone());
+            if let crdt::Content::Tally(_) = entry.content {
+                // A plain write notes it too, even if its next event removes the tally.
+                self.checksums.cell_summary.add_counter(open.key_hash);
+            }
             if is_reset(&change.dot, entry) {
                 self.index_reset(txn, &change.dot, &change.place);
             }

@@ -6,6 +6,7 @@ use crate::model::place::CellId;
 use crate::partition::large_value::LargeValue;
 use crate::partition::rank_index::SortKey;
 use crate::record::{CellState, KeyRecord};
+use crate::store::shared_bytes;
 
 /// A key being changed: its record, and its state when opened.
 #[derive(Default)]
@@ -103,8 +104,23 @@ pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
 }
 
 /// The change in the size of a key.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
     pub(super) bytes: i64,
     pub(super) cells: i64,
+    /// The part of `bytes` that takes no memory in the table.
+    pub(super) shared_bytes: i64,
+}
+
+impl Growth {
+    /// Takes the path of the key's record, and its number of cells before and after.
+    #[inline]
+    pub(super) fn new(path: &[u8], bytes: i64, old_cells: u64, new_cells: u64) -> Self {
+        let sharing_cells = new_cells.saturating_sub(1) as i64 - old_cells.saturating_sub(1) as i64;
+        Self {
+            bytes,
+            cells: new_cells as i64 - old_cells as i64,
+            shared_bytes: sharing_cells * shared_bytes(path.len()) as i64,
+        }
+    }
 }

@@ -7,6 +7,7 @@ use crdt::{Content, Hlc, Tallies};
 
 use crate::id::{Actor, Dot, Entry, PartitionId};
 use crate::message::Change;
+use crate::model::carry::Run;
 use crate::operation::Written;
 use crate::pack::delta::{DeltaPacker, PlainChange};
 use crate::partition::noted::{Noted, Notes};
@@ -193,9 +194,10 @@ impl PendingWrite {
 
     pub(super) fn push_change(&mut self, change: Change) {
         self.outcome.own.context.insert(change.dot);
-        if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
+        if let Some(Entry { content: Content::Tally(tally), at }) = &change.entry {
             let view = Tallies::new([(&change.dot, tally)], []);
             self.outcome.own.seen.extend(view.reset());
+            self.outcome.own.seen.extend(Run::of(&change.dot, *at, tally).observed_carry());
         }
         if self.changes.is_empty() {
             // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.

@@ -185,6 +185,20 @@ impl RankIndex {
         }
     }
 
+    /// Passes the index to `then` without some of its cells, which have no scores.
+    pub(super) fn without<R>(&mut self, names: &[Vec<u8>], then: impl FnOnce(&Self) -> R) -> R {
+        let len = self.len();
+        for name in names {
+            self.remove(ScoreBits::default(), name);
+        }
+        let result = then(self);
+        for name in names {
+            self.insert(ScoreBits::default(), name);
+        }
+        debug_assert_eq!(self.len(), len, "the index had all of them");
+        result
+    }
+
     /// Returns the rank of a cell, if it is indexed.
     pub(super) fn rank(&self, score: Score, name: &[u8]) -> Option<u64> {
         let (at, offset) = self.find((score.0, name));
@@ -329,20 +343,20 @@ impl RankIndexes {
     }
 
     /// Returns the index of these cells, if there is one.
-    pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&RankIndex> {
-        if let Some((_, _, index)) = self.last_uncached_index.as_ref().filter(|(of, its, _)| of == key && *its == kind)
+    pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&mut RankIndex> {
+        if let Some((_, _, index)) = self.last_uncached_index.as_mut().filter(|(of, its, _)| of == key && *its == kind)
         {
             return Some(index);
         }
         let cached = self.indexes_by_key.get_mut(key)?.get_mut(&kind)?;
         cached.idle_rounds = 0;
-        Some(&cached.index)
+        Some(&mut cached.index)
     }
 
     /// Builds an index from a draft and passes it to `then`. Caches it if it is large and there is room.
-    pub(super) fn build<R>(&mut self, key: &[u8], builder: IndexBuilder, then: impl FnOnce(&RankIndex) -> R) -> R {
-        let index = RankIndex::of(builder.cells);
-        let result = then(&index);
+    pub(super) fn build<R>(&mut self, key: &[u8], builder: IndexBuilder, then: impl FnOnce(&mut RankIndex) -> R) -> R {
+        let mut index = RankIndex::of(builder.cells);
+        let result = then(&mut index);
         let taken = self.memory_budget.0.load(Ordering::Relaxed);
         let limit_bytes = if index.len() < SMALL_CELLS { SMALL_CACHED_BYTES } else { MAX_CACHED_BYTES };
         if index.len() >= MIN_CACHED_CELLS as u64 && taken + index.bytes <= limit_bytes {

@@ -7,14 +7,14 @@ use smallvec::SmallVec;
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::model::namespace::Namespace;
-use crate::partition::{Partition, Partitions};
+use crate::partition::{Partition, Partitions, Size};
 
 /// A function that gives the partition of a key, named without its namespace unless the
 /// [procedures](crate::Procedures::locates_stored_names) say otherwise.
 pub type Locate = dyn Fn(&[u8]) -> PartitionId + Send + Sync;
 
 /// Partitions that a call has used, with their [sizes](Partition::size) before it.
-pub(crate) type Touched = SmallVec<[(PartitionId, (u64, u64)); 10]>;
+pub(crate) type Touched = SmallVec<[(PartitionId, Size); 10]>;
 
 /// The partitions of one or more cores, during one call.
 pub(crate) struct CallSpan<'s> {

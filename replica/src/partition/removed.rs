@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot, Entry, NodeId, PartitionId, Seen};
+use crate::model::carry::Run;
 use crate::model::feed;
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
@@ -50,33 +51,7 @@ fn run_id(partition: PartitionId, run: &Dot, after: u64) -> u64 {
     hash >> 2
 }
 
-/// The latest tally of a run.
-pub(super) struct Run {
-    pub(super) first: Dot,
-    pub(super) last: Dot,
-    pub(super) at: Hlc,
-    total: Decimal,
-    cancelled: Mark,
-}
-
 impl Run {
-    pub(super) fn all(live: &Cell) -> Vec<Self> {
-        let mut runs: Vec<Self> = Vec::new();
-        for (dot, entry) in live.iter() {
-            let Content::Tally(tally) = &entry.content else { continue };
-            let first = Dot { counter: tally.run, ..*dot };
-            let mut cancelled = tally.reset;
-            for seen in live.iter().flat_map(|(_, entry)| entry.content.seen()) {
-                if seen.run == first && seen.mark.upto > cancelled.upto {
-                    cancelled = seen.mark;
-                }
-            }
-            runs.retain(|earlier| earlier.first != first);
-            runs.push(Self { first, last: *dot, at: entry.at, total: tally.total, cancelled });
-        }
-        runs
-    }
-
     pub(super) fn identity(&self, partition: PartitionId) -> Identity {
         self.identity_up_to(partition, Mark { upto: self.last.counter, total: self.total })
     }

@@ -72,6 +72,11 @@ impl Partition {
         }
     }
 
+    /// Returns whether this replica has every event of this node's earlier incarnations.
+    pub(super) fn has_all_earlier_incarnations(&self) -> bool {
+        self.is_alone() || self.meta.clock.is_sealed(&self.me)
+    }
+
     /// Returns whether any retired incarnation is still to be sealed or filled.
     pub(super) fn has_incarnations_to_retire(&self) -> bool {
         self.cluster.is_replica && !self.actors_to_seal().is_empty()

@@ -20,7 +20,8 @@ use crdt::Content;
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Actor, Dot, NodeId, Seen};
+use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
+use crate::model::carry::carry_in;
 use crate::model::place::Place;
 use crate::partition::Partition;
 use crate::record::{self, DotTable};
@@ -67,6 +68,27 @@ impl Partition {
     /// Returns whether no increment of this run can still arrive that has not seen the reset.
     pub(crate) fn is_mark_obsolete(&self, reset: &Dot, mark: &Seen) -> bool {
         self.is_settled(reset) && self.awaited_report(reset, mark).is_none()
+    }
+
+    /// Returns whether this replica has every increment of a run so far. If it removes the last of them, the run is over, and
+    /// needs no mark: by causal order, the other replicas get those increments first. `marks` may tell of later runs.
+    pub(super) fn has_whole_run(&self, run: &Dot, marks: &[Seen]) -> bool {
+        if self.is_alone() {
+            return true;
+        }
+        let next_incarnation =
+            Actor { incarnation: Incarnation(run.actor.incarnation.0.saturating_add(1)), ..run.actor };
+        let has_up_to = |counter: u64| {
+            let mut events = Context::new();
+            events.insert_stretch(run, &Dot { counter, ..*run }) && self.meta.clock.covers(&events)
+        };
+        // An actor starts another run only when its tally is gone.
+        let mut later_runs =
+            marks.iter().map(|it| it.run).filter(|it| it.actor == run.actor && it.counter > run.counter);
+        let has_all = (run.actor == self.me && has_up_to(self.minted()))
+            || self.meta.clock.is_filled_up_to(&next_incarnation)
+            || later_runs.any(|later| has_up_to(later.counter));
+        has_all && self.cluster.is_replica && self.is_whole()
     }
 
     /// Returns the report that is still needed before the run is over for this reset.
@@ -250,6 +272,10 @@ impl Partition {
             };
             let awaited: Vec<AwaitedReport> = seen.iter().filter_map(|mark| self.awaited_report(&dot, mark)).collect();
             let needed = !awaited.is_empty() || seen.iter().any(|mark| tallies.needs(mark));
+            if needed && awaited.is_empty() && cell.state.live.get(&dot).and_then(carry_in).is_some() {
+                // It is indexed again when its tally changes.
+                txn.remove(&path);
+            }
             if !awaited.is_empty() {
                 // The reset is deleted when all its runs are over. Until then, keep the reports on those that already
                 // are.
@@ -269,6 +295,9 @@ impl Partition {
             self.close(txn, open);
         }
         closing.extend(self.damage.lost_dots.authors().chain(self.actors_to_close()));
+        if self.cleanup.counters.has_work() {
+            closing.extend(&self.cleanup.counters.closing);
+        }
         self.stability.fence_reports.retain(|actor, _| closing.contains(actor));
         closing.into_iter().for_each(|actor| self.start_closing(actor));
         Ok(())

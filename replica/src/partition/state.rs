@@ -11,6 +11,7 @@ use crate::partition::conflict_index::ConflictIndex;
 use crate::partition::expiry::ExpiryCache;
 use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
+use crate::partition::fold::Counters;
 use crate::partition::lost::LostDots;
 use crate::partition::page_size::LastPage;
 use crate::partition::rank_index::RankIndexes;
@@ -136,4 +137,5 @@ pub(crate) struct Cleanup {
     pub(super) has_residuals_to_prune: bool,
     /// Incarnations up to this one started so long ago that their predecessors' clock entries may be compacted.
     pub(crate) max_sealable_incarnation: Option<Incarnation>,
+    pub(crate) counters: Counters,
 }

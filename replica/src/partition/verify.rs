@@ -34,10 +34,8 @@ pub(crate) struct Checksums {
     tree: Option<HashTree>,
     /// Whether keys may hold counters or dots that the clock lacks. Lets a large removal skip reading its records.
     pub(super) cell_summary: CellSummary,
-    /// The total size of the records of keys and their elements, once known.
-    record_bytes: u64,
-    /// The number of member, field, element and TTL records, once known.
-    cell_count: u64,
+    /// It is too low until the first scrub ends.
+    size: Size,
     /// The background scan that recomputes these checksums from the stored records, while it runs.
     scrub: Option<ScrubPass>,
     /// The clock and root checksum at which each replica last matched.
@@ -95,10 +93,25 @@ struct ScrubPass {
     /// The number of present keys that it has passed.
     live_keys: u64,
     keys_by_namespace: KeysByNamespace,
-    /// The total size of the records of those keys.
-    record_bytes: u64,
-    /// The number of their member, field, element and TTL records.
-    cell_count: u64,
+    size: Size,
+}
+
+/// The size of keys with their cells.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Size {
+    pub(crate) bytes: u64,
+    /// The number of member, field, element and TTL records. [`Partition::size`] adds those of the keys.
+    pub(crate) records: u64,
+    pub(crate) shared_bytes: u64,
+}
+
+impl Size {
+    #[inline]
+    fn grow(&mut self, growth: Growth) {
+        self.bytes = self.bytes.saturating_add_signed(growth.bytes);
+        self.records = self.records.saturating_add_signed(growth.cells);
+        self.shared_bytes = self.shared_bytes.saturating_add_signed(growth.shared_bytes);
+    }
 }
 
 impl Checksums {
@@ -140,7 +153,7 @@ impl Checksums {
         for change in std::mem::take(&mut self.undo_log).into_iter().rev() {
             let KeyChange { old_new_digest: (before, after), old_new_present: (was, is), size_delta: growth, .. } =
                 change;
-            let growth = Growth { bytes: -growth.bytes, cells: -growth.cells };
+            let growth = Growth { bytes: -growth.bytes, cells: -growth.cells, shared_bytes: -growth.shared_bytes };
             self.apply(KeyChange {
                 old_new_digest: (after, before),
                 old_new_present: (is, was),
@@ -188,15 +201,13 @@ impl Checksums {
             old_new_present: (was, is),
             size_delta: growth,
         } = change;
-        self.record_bytes = self.record_bytes.saturating_add_signed(growth.bytes);
-        self.cell_count = self.cell_count.saturating_add_signed(growth.cells);
+        self.size.grow(growth);
         self.tree.iter_mut().for_each(|tree| tree.replace_hashed(key_hash, before, after));
         if let Some(pass) = self.scrub.as_mut().filter(|_| is_scrubbed) {
             pass.tree.replace_hashed(key_hash, before, after);
             pass.live_keys = (pass.live_keys + u64::from(is)).saturating_sub(u64::from(was));
             pass.keys_by_namespace.update(namespace, (was, is));
-            pass.record_bytes = pass.record_bytes.saturating_add_signed(growth.bytes);
-            pass.cell_count = pass.cell_count.saturating_add_signed(growth.cells);
+            pass.size.grow(growth);
         }
     }
 }
@@ -215,16 +226,16 @@ impl Partition {
 
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
-        self.checksums.tree.as_ref().map(|_| self.checksums.record_bytes)
+        self.checksums.tree.as_ref().map(|_| self.checksums.size.bytes)
     }
 
     /// Returns the size and the number of the key and cell records of a replica. Before the first scrub ends, they may be
     /// too low.
-    pub(crate) fn size(&self) -> (u64, u64) {
+    pub(crate) fn size(&self) -> Size {
         if self.cluster.is_replica {
-            (self.checksums.record_bytes, self.meta.live_keys + self.checksums.cell_count)
+            Size { records: self.meta.live_keys + self.checksums.size.records, ..self.checksums.size }
         } else {
-            (0, 0)
+            Size::default()
         }
     }
 

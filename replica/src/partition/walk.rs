@@ -47,7 +47,7 @@ impl Partition {
         txn: &Txn<'_>,
         key: &[u8],
         kind: CellKind,
-        then: impl FnOnce(&RankIndex) -> R,
+        then: impl FnOnce(&mut RankIndex) -> R,
     ) -> Result<R, StoreError> {
         if let Some(index) = self.caches.rank_indexes.borrow_mut().get(key, kind) {
             return Ok(then(index));

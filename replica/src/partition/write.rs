@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry};
 use crate::message::Change;
+use crate::model::carry::carry_in;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write};
 use crate::partition::Partition;
@@ -242,7 +243,12 @@ impl Partition {
             }
             Write::PutIfCurrent(id, values, observed) => {
                 let cell = self.load_cell(txn, open, id.clone())?;
-                if cell.state.live.dots().any(|dot| !observed.context.contains(dot)) {
+                if cell
+                    .state
+                    .live
+                    .iter()
+                    .any(|(dot, entry)| !observed.context.contains(dot) && carry_in(entry).is_none())
+                {
                     return Err(Failure::NotCurrent);
                 }
                 self.put_observed(txn, open, id, values, observed, pending)?;
@@ -422,6 +428,10 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         let mut cell = self.load_cell(txn, open, id.clone())?;
+        // A context that is too old to cancel its increments replaces nothing. Its values are siblings of the counter.
+        let observed = self.through_folds(&cell.state.live, observed);
+        let is_too_old = observed.is_none();
+        let observed = observed.unwrap_or_default();
         // Siblings that the client has not observed stay, and the whole cell must fit in one message.
         let kept = cell.state.live.iter().filter(|(dot, _)| !observed.context.contains(dot));
         let kept_bytes: usize = kept.map(|(_, entry)| value_bytes(entry)).sum();
@@ -447,7 +457,10 @@ impl Partition {
             if kept_ms.is_some() {
                 dots.push(self.mint());
             }
-            let content = self.content(&cell, &observed.context, put, &observed.seen);
+            let mut content = self.content(&cell, &observed.context, put, &observed.seen);
+            if is_too_old && let Some(content) = &mut content {
+                Label::Blind.attach(&self.mint(), content);
+            }
             self.change_open(txn, open, &mut cell, content, observed.context.clone(), pending);
         }
 

@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 
 use crate::error::StoreError;
 use crate::store::table::Removals;
-use crate::store::tree::{Direction, Lookup, ScanItem, Span, Tree, span_end};
-use crate::store::{Store, Table, Visit, merge_scan, prefix_end};
+use crate::store::tree::{Direction, Joiner, Lookup, Path, PathBuf, ScanItem, Span, Tree, span_end};
+use crate::store::{Store, Table, Visit, merge_edits, prefix_end};
 
 /// The size of the first load of a scan, for callers that stop early. Each further one is four times as large. After
 /// the last, the scan reads the store without keeping anything.
@@ -66,12 +66,14 @@ impl Scanner<'_> {
         }
         let tree = self.snapshot();
         let mut last = None;
+        let mut joiner = Joiner::new();
         for step in tree.scan(span, self.direction) {
             match step {
                 ScanItem::Record(leaf, index) => {
-                    let (path, value) = leaf.record(index);
+                    let path = leaf.path(index);
                     leaf.mark_used(index);
-                    visit(path, value).continue_value()?;
+                    let (whole_path, value) = joiner.join(path, leaf.value(index));
+                    visit(whole_path, value).continue_value()?;
                     last = Some(path);
                 }
                 ScanItem::Unknown(passed) => return Some(self.split_at_gap(span, last, passed)),
@@ -81,7 +83,9 @@ impl Scanner<'_> {
     }
 
     #[cold]
-    fn split_at_gap(&self, (from, end): Span<'_>, last: Option<&[u8]>, passed: Option<&[u8]>) -> (Rest, Rest) {
+    fn split_at_gap(&self, (from, end): Span<'_>, last: Option<Path<'_>>, passed: Option<Path<'_>>) -> (Rest, Rest) {
+        let paths = [last, passed].map(|path| path.map(Path::to_buf));
+        let [last, passed] = paths.each_ref().map(Option::as_deref);
         let owned = |path: Option<&[u8]>| path.map(<[u8]>::to_vec);
         match self.direction {
             Direction::Ascending => {
@@ -106,11 +110,11 @@ impl Scanner<'_> {
         let span = (&rest.0.max(gap.0)[..], end.as_deref());
         let tree = self.snapshot();
         let records = tree.scan(span, self.direction).filter_map(|step| match step {
-            ScanItem::Record(leaf, index) => Some(leaf.record(index)).map(|(path, value)| (path, Some(value))),
+            ScanItem::Record(leaf, index) => Some((leaf.path(index).to_buf(), Some(leaf.value(index).to_cow()))),
             ScanItem::Unknown(_) => None,
         });
         let order = if self.direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
-        merge_scan(records, order, visit, |visit| self.scan_store(span, visit))
+        merge_edits(records, order, visit, |visit| self.scan_store(span, visit))
     }
 
     /// Copies about this many bytes of records into the table, from the start of a span in the order of the scan.
@@ -181,16 +185,21 @@ impl Scanner<'_> {
         let stored_checkpoint = self.table.borrow().stored_checkpoint();
         let tree = self.snapshot();
         let records = tree.scan(span, Direction::Ascending).filter_map(|step| match step {
-            ScanItem::Record(leaf, index) => Some((leaf.record(index), leaf.is_clean(index, stored_checkpoint))),
+            ScanItem::Record(leaf, index) => {
+                Some((leaf.path(index).to_buf(), leaf.value(index).to_cow(), leaf.is_clean(index, stored_checkpoint)))
+            }
             ScanItem::Unknown(_) => None,
         });
         let mut records = records.peekable();
         let mut lost = Vec::new();
         let mut unexpected = Vec::new();
         let mut visit_up_to = |stored: Option<(&[u8], &[u8])>| {
-            let is_next = |((path, _), _): &((&[u8], _), _)| stored.is_none_or(|(stored, _)| *path <= stored);
-            while let Some((record @ (path, value), is_clean)) = records.next_if(is_next) {
-                lost.extend((is_clean && Some(record) != stored).then(|| path.to_vec()));
+            let is_next = |(path, ..): &(PathBuf, std::borrow::Cow<'_, [u8]>, _)| {
+                stored.is_none_or(|(stored, _)| **path <= *stored)
+            };
+            while let Some((path, value, is_clean)) = records.next_if(is_next) {
+                let (path, value) = (path.as_slice(), &*value);
+                lost.extend((is_clean && Some((path, value)) != stored).then(|| path.to_vec()));
                 visit(path, value)?;
                 if stored.is_some_and(|(stored, _)| stored == path) {
                     return ControlFlow::Continue(());

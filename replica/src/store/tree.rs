@@ -6,7 +6,9 @@
 //! A clone shares all nodes, and an edit copies those that are shared. So a job, a scan or an undo list takes a snapshot
 //! in constant time.
 
+mod buffer;
 mod node;
+mod value;
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -14,7 +16,11 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use buffer::Comparer;
+pub(crate) use buffer::shared_bytes;
+pub(super) use buffer::{Joiner, Path, PathBuf};
 pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
+pub(super) use value::{Scratch, Value};
 
 /// The paths from the first up to, and not including, the second. `None` is the end of the table.
 pub(super) type Span<'p> = (&'p [u8], Option<&'p [u8]>);
@@ -37,7 +43,7 @@ pub(super) enum Direction {
 
 /// The knowledge about one path.
 pub(super) enum Lookup<'t> {
-    Record(&'t [u8]),
+    Record(Value<'t>),
     Absent,
     /// Only the store can tell.
     Unknown,
@@ -70,9 +76,12 @@ impl Hint {
             node = node.children.get(self.next())?;
         }
         let index = Some(self.next()).filter(|index| *index < node.len())?;
-        match node.path(index).cmp(path) {
+        let mut comparer = Comparer::new(path);
+        match comparer.order_of(node.path(index)) {
             Ordering::Equal => Some(Ok(index)),
-            order => (order.is_gt() && index > 0 && node.path(index - 1) < path).then_some(Err(index)),
+            order => {
+                (order.is_gt() && index > 0 && comparer.order_of(node.path(index - 1)).is_lt()).then_some(Err(index))
+            }
         }
     }
 }
@@ -132,7 +141,7 @@ impl Tree {
             Ok(index) => {
                 node.mark_used(index);
                 match node.flags(index) & (ABSENT | UNKNOWN) {
-                    0 => Lookup::Record(node.record(index).1),
+                    0 => Lookup::Record(node.value(index)),
                     ABSENT => Lookup::Absent,
                     _ => Lookup::Unknown,
                 }
@@ -252,7 +261,16 @@ impl Tree {
         }
         let found = start.map_or(Err(node.len()), |start| node.search(start));
         let is_at_gap = found.is_err() || direction == Direction::Descending;
-        Scan { branches, leaf: node, gap: found.unwrap_or_else(|gap| gap), is_at_gap, passed: start, span, direction }
+        Scan {
+            branches,
+            leaf: node,
+            gap: found.unwrap_or_else(|gap| gap),
+            is_at_gap,
+            passed: start.map(Path::whole),
+            bound: if direction == Direction::Ascending { span.1 } else { Some(span.0) }.map(Comparer::new),
+            span,
+            direction,
+        }
     }
 }
 
@@ -384,7 +402,7 @@ fn replace_below(
     let mut visited = first;
     let flow = (first..=end.map_or(node.len(), |end| node.count_before(end))).try_for_each(|index| {
         if *limit_bytes == 0 && index > first {
-            return ControlFlow::Break(node.path(index - 1).to_vec());
+            return ControlFlow::Break(node.path(index - 1).to_buf().into_vec());
         }
         visited = index;
         replace_below(&mut node.children[index], span, (bytes, limit_bytes), replace)
@@ -402,13 +420,14 @@ fn take_dirty_below(node: &mut Arc<Node>, checkpoint: u32, bytes: &mut usize, vi
     let node = make_mut(node, bytes);
     node.children.iter_mut().for_each(|child| take_dirty_below(child, checkpoint, bytes, visit));
     if node.is_leaf() {
+        let mut joiner = Joiner::new();
+        for index in (0..node.len()).filter(|index| node.flags(*index) & DIRTY != 0) {
+            let (path, value) = joiner.join(node.path(index), node.value(index));
+            visit(path, value);
+        }
         // The checkpoint before has ended, so its records are clean.
         for index in 0..node.len() {
             let flags = node.flags(index);
-            if flags & DIRTY != 0 {
-                let (path, value) = node.record(index);
-                visit(path, value);
-            }
             node.set_flags(index, if flags & DIRTY != 0 { WRITTEN } else { flags & !WRITTEN });
         }
         node.written_in = checkpoint;
@@ -421,7 +440,7 @@ pub(super) enum ScanItem<'t> {
     /// A record, by its leaf and slot.
     Record(&'t Node, usize),
     /// The store may have records here. All between the start of the scan and this path are known, the path itself perhaps not.
-    Unknown(Option<&'t [u8]>),
+    Unknown(Option<Path<'t>>),
 }
 
 /// See [`Tree::scan`].
@@ -433,8 +452,10 @@ pub(super) struct Scan<'t> {
     gap: usize,
     is_at_gap: bool,
     /// The last slot or leaf boundary that was passed.
-    passed: Option<&'t [u8]>,
+    passed: Option<Path<'t>>,
     span: Span<'t>,
+    /// The end of the span towards which it goes.
+    bound: Option<Comparer<'t>>,
     direction: Direction,
 }
 
@@ -447,7 +468,7 @@ impl<'t> Scan<'t> {
         let (branch, child) = self.branches[depth];
         let next = if is_ascending { child + 1 } else { child - 1 };
         let boundary = branch.path(child.min(next));
-        if boundary <= self.span.0 || self.span.1.is_some_and(|end| boundary >= end) {
+        if boundary.compare(self.span.0).is_le() || self.span.1.is_some_and(|end| boundary.compare(end).is_ge()) {
             return None;
         }
         self.branches.truncate(depth);
@@ -481,12 +502,17 @@ impl<'t> Iterator for Scan<'t> {
                 continue;
             }
             let path = self.leaf.path(index);
+            let order = match &mut self.bound {
+                Some(bound) => bound.order_of(path),
+                None => Ordering::Less,
+            };
+            if order.is_lt() != is_ascending {
+                return None;
+            }
             if is_ascending {
-                self.span.1.is_none_or(|end| path < end).then_some(())?;
                 self.gap += 1;
                 self.is_at_gap = true;
             } else {
-                let order = Some(path.cmp(self.span.0)).filter(|order| order.is_ge())?;
                 self.gap -= 1;
                 self.is_at_gap = order.is_gt();
             }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::PartitionId;
 use crate::store::table::{Logging, Mark};
-use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, span_end};
+use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, Scratch, Value, span_end};
 use crate::store::{Store, Table, Visit, scan};
 use crate::wal::splice::Splices;
 
@@ -128,12 +128,13 @@ impl<'s> Txn<'s> {
         self.check_budget(1)?;
         let table = self.table_of(path).borrow();
         let stored;
+        let mut scratch = Scratch::new();
         let (lookup, hint) = match table.held.get(path) {
-            Some((record, hint)) => (Lookup::Record(record), hint),
+            Some((record, hint)) => (Lookup::Record(Value::whole(record)), hint),
             None => table.records(path).tree.find(path),
         };
         let record = match lookup {
-            Lookup::Record(record) => Some(record),
+            Lookup::Record(record) => Some(record.read(&mut scratch)),
             Lookup::Absent => None,
             Lookup::Unknown => {
                 drop(table);

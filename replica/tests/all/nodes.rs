@@ -5,6 +5,7 @@ mod causal_order;
 mod claims;
 mod clock_skew;
 mod conditions;
+mod counters;
 mod expiry;
 mod forwarding;
 mod handover;

@@ -42,7 +42,8 @@ const FREQUENCY_FACTOR: u32 = 10;
 #[repr(align(64))]
 struct WorkerUsage {
     bytes: AtomicU64,
-    records: AtomicU64,
+    /// The memory that the records take in the table, without its spare room.
+    table_bytes: AtomicU64,
     keys: AtomicU64,
     coordinated_keys: AtomicU64,
     is_checkpoint_behind: AtomicBool,
@@ -150,7 +151,8 @@ impl Memory {
     /// Records the size of a worker's keys.
     pub(crate) fn note(&self, worker: usize, usage: Usage) {
         self.by_worker[worker].bytes.store(usage.bytes, Relaxed);
-        self.by_worker[worker].records.store(usage.records, Relaxed);
+        let table_bytes = usage.bytes.saturating_sub(usage.shared_bytes) + RECORD_BYTES * usage.records;
+        self.by_worker[worker].table_bytes.store(table_bytes, Relaxed);
     }
 
     /// Makes room for the copies of a slot move that has stored a batch of this size.
@@ -188,8 +190,7 @@ impl Memory {
 
     /// Returns the memory that the keys take if all are in memory.
     pub(crate) fn dataset_bytes(&self) -> u64 {
-        let records: u64 = self.by_worker.iter().map(|share| share.records.load(Relaxed)).sum();
-        let bytes = self.stored_bytes() + RECORD_BYTES * records;
+        let bytes: u64 = self.by_worker.iter().map(|share| share.table_bytes.load(Relaxed)).sum();
         if self.is_in_memory { bytes + bytes / SPARE_DIVISOR } else { bytes }
     }
 

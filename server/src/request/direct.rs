@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
-use replica::{BatchSeq, Core, Declined, Exposure, Failure, Keys, Locate, Namespace, Now, PartitionId};
+use replica::{BatchSeq, Core, Declined, Exposure, Failure, KeyCount, Keys, Locate, Namespace, Now, PartitionId};
 use smallvec::SmallVec;
 
 use crate::keyspace::quorums::Quorums;
@@ -125,6 +125,17 @@ pub(crate) struct Effect {
 impl Direct {
     pub(crate) fn new(worker: Rc<WorkerContext>) -> Self {
         Self { worker, is_first: Cell::new(false), effect: Cell::default(), awaited_batches: RefCell::default() }
+    }
+
+    /// Returns the counts of keys that this node has in memory, and the partitions that they leave out.
+    pub(crate) fn known_census(&self) -> ([KeyCount; Namespace::COUNT], Vec<PartitionId>) {
+        let WorkerContext { node, shards, .. } = &*self.worker;
+        let mut sum = [KeyCount::default(); Namespace::COUNT];
+        let mut others = Vec::new();
+        for worker in 0..node.workers() {
+            others.extend(shards.lock(worker).core.add_known_census(&mut sum, node.clock.now_ms()));
+        }
+        (sum, others)
     }
 
     /// Returns the effect of the last command, and forgets it.

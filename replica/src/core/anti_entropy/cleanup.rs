@@ -16,6 +16,9 @@ impl Core {
             0 => Some(Incarnation(u32::MAX)),
             after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
         };
+        local.cleanup.counters.old_before_ms = turn.now.wall_ms.saturating_sub(self.settings.over_after_ms);
+        local.cleanup.counters.has_absent_member =
+            local.cluster.roster.incarnations.keys().any(|node| !view.alive.contains(node));
         if view.coordinator(partition) == Some(self.me.node) && local.may_expire(turn.now.wall_ms) {
             self.active_expiry.add(partition);
         }
@@ -27,6 +30,20 @@ impl Core {
         }
         if self.partitions.get(partition).is_some_and(Partition::is_measuring_log) {
             self.transact_or_warn(turn, partition, |local, txn| local.measure_log(txn));
+        }
+        if self.partitions.get(partition).is_some_and(|local| local.cleanup.counters.has_work()) {
+            self.shrink_counters(turn, partition);
+        }
+    }
+
+    fn shrink_counters(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        if !self.can_write_unasked(partition) {
+            return;
+        }
+        let env = self.env(turn.now);
+        // The scrub reports damaged records, and the next increment queues each counter again.
+        if let Ok(changes) = self.transact(turn, partition, |local, txn| local.shrink_counters(txn, env)) {
+            self.send_unacknowledged(turn, partition, &changes);
         }
     }
 

@@ -6,11 +6,25 @@ use std::sync::Arc;
 use crate::core::durability::WaitFor;
 use crate::core::{Core, Origin, TurnState};
 use crate::id::PartitionId;
-use crate::operation::{Answer, Operation, PeerEntropy, Request};
+use crate::model::namespace::Namespace;
+use crate::operation::{Answer, KeyCount, Operation, PeerEntropy, Request};
 use crate::partition::Partition;
 use crate::quorum::Receipt;
 
 impl Core {
+    /// Adds up the keys of the partitions whose counts are in memory. Returns the others, which need an [`Operation::Census`].
+    #[doc(hidden)]
+    pub fn add_known_census(&self, sum: &mut [KeyCount; Namespace::COUNT], wall_ms: u64) -> Vec<PartitionId> {
+        let is_current = |local: &Partition| {
+            let is_serving =
+                self.view.as_ref().is_some_and(|view| view.replicas(local.id).serving.contains(&self.me.node));
+            is_serving && !local.catch_up.may_be_stale && local.is_whole() && !self.jobs.is_busy(local.id)
+        };
+        let others =
+            self.partitions.iter().filter(|local| !(is_current(local) && local.add_known_census(sum, wall_ms)));
+        others.map(|local| local.id).collect()
+    }
+
     /// Answers a request about a whole partition. Forwards it to the next owner if a record is unreadable.
     pub(super) fn answer_from_own_copy(&mut self, turn: &mut TurnState<'_>, origin: Origin, request: Request) {
         let partition = request.partition;

@@ -105,15 +105,24 @@ impl Keys<'_, '_> {
         then: impl FnOnce(&RankIndex) -> R,
     ) -> Result<R, StoreError> {
         let stored = self.locate(key)?;
-        if self.ttls_if_expired(&stored)?.is_none() {
-            return self.partitions.current().with_rank_index(self.txn, &stored, kind, then);
+        let mut expired_fields = Some(Vec::new());
+        if let Some(ttls) = self.ttls_if_expired(&stored)? {
+            let only_fields_expire = kind == CellKind::Field && ttls.passed(self.now_ms()) == 0;
+            let names = || self.partitions.current().expired_field_names(self.txn, &stored, self.now_ms());
+            expired_fields = only_fields_expire.then(names).transpose()?;
+        }
+        if let Some(hidden) = expired_fields {
+            return self
+                .partitions
+                .current()
+                .with_rank_index(self.txn, &stored, kind, |index| index.without(&hidden, then));
         }
         let mut builder = IndexBuilder::new(kind);
         self.walk(key, kind, Start::First, &mut |name, cell| {
             builder.add(name, &reading::winner(&cell.live).unwrap_or_default());
             ControlFlow::Continue(())
         })?;
-        Ok(RankIndexes::default().build(key, builder, then))
+        Ok(RankIndexes::default().build(key, builder, |index| then(index)))
     }
 
     /// Copies a name out of a rank index, and charges it.

@@ -283,10 +283,8 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let old_digest = before.digest ^ dot_digest((CellKind::Value, b""), [old_value.as_ref(), None]);
         let new_dot = value.map(|single| &single.dot);
         let new_digest = open.head.digest ^ dot_digest((CellKind::Value, b""), [new_dot, None]);
-        let growth = Growth {
-            bytes: self.grown_bytes + bytes - open.record.bytes,
-            cells: open.head.cell_count as i64 - before.cell_count as i64,
-        };
+        let growth =
+            Growth::new(path, self.grown_bytes + bytes - open.record.bytes, before.cell_count, open.head.cell_count);
         let change = KeyChange {
             key: (key, open.hash),
             path,

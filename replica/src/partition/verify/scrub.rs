@@ -11,7 +11,7 @@ use crate::model::place::CellKind;
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::damaged::Recount;
-use crate::partition::open::OpenKey;
+use crate::partition::open::{Growth, OpenKey};
 use crate::partition::rank_index::EAGER_INDEX_SCORES;
 use crate::partition::scrub_slices::KeyScrub;
 use crate::partition::verify::ScrubPass;
@@ -112,14 +112,13 @@ impl Partition {
             self.adopt_orphans(txn, None, &mut report)?;
             report.is_done = true;
             report.is_first_pass = self.checksums.tree.is_none();
-            let ScrubPass { tree, live_keys, keys_by_namespace, record_bytes, cell_count, .. } =
+            let ScrubPass { tree, live_keys, keys_by_namespace, size, .. } =
                 self.checksums.scrub.take().unwrap_or_default();
             if self.checksums.tree.as_ref().is_some_and(|known| *known != tree) {
                 report.damage.push("stored records no longer match their checksums".to_owned());
             }
             self.checksums.tree = Some(tree);
-            self.checksums.record_bytes = record_bytes;
-            self.checksums.cell_count = cell_count;
+            self.checksums.size = size;
             if self.meta.live_keys != live_keys || self.meta.keys_by_namespace != keys_by_namespace {
                 self.meta_mut().live_keys = live_keys;
                 self.meta_mut().keys_by_namespace = keys_by_namespace;
@@ -174,8 +173,7 @@ impl Partition {
     fn count_scrubbed(&mut self, (path, key): (Vec<u8>, &[u8]), digest: u64, is_present: bool, size: (u64, u64)) {
         let (bytes, cells) = if key == feed::RETRACTIONS { (0, 0) } else { size };
         if let Some(pass) = &mut self.checksums.scrub {
-            pass.record_bytes += bytes;
-            pass.cell_count += cells;
+            pass.size.grow(Growth::new(&path, bytes as i64, 0, cells));
             pass.keys_by_namespace.update(Namespace::split(key).0, (false, is_present));
             pass.tree.replace(key, 0, digest);
             pass.live_keys += u64::from(is_present);

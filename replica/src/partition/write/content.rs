@@ -50,8 +50,8 @@ impl Partition {
         let rest: Vec<_> = live.iter().filter(|(dot, _)| !seen.contains(dot)).filter_map(tallies_of).collect();
         let rest = Tallies::new(rest.iter().map(|(dot, tally)| (dot, tally)), []);
         let held = replaced().flat_map(|(_, entry)| entry.content.seen()).filter(|mark| rest.needs(mark));
-        // On a lone node nothing can arrive, so only the tallies that stay need a mark.
-        let mut marks: Vec<Seen> = wanted.into_iter().filter(|mark| !self.is_alone() || rest.needs(mark)).collect();
+        let is_needed = |mark: &&Seen| rest.needs(mark) || !self.has_whole_run(&mark.run, &wanted);
+        let mut marks: Vec<Seen> = wanted.iter().filter(is_needed).cloned().collect();
         // Even an obsolete mark is kept while a tally that stays needs it.
         for mark in held {
             if !marks.iter().any(|kept| kept.run == mark.run) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crdt::{Content, Decimal, reading};
 
+use crate::model::carry::carry_in;
 use crate::sim::Oracle;
 use crate::sim::checks::FinalCell;
 use crate::{Actor, CellId, Change, Context, Dot, Entry, Place};
@@ -31,7 +32,10 @@ impl Oracle {
         }
         let is_reset = |event: &&Change| {
             let own = matches!(event.entry, Some(Entry { content: Content::Tally(_), .. }));
-            known.contains(&event.dot) && event.affects(place) && !own
+            known.contains(&event.dot)
+                && event.affects(place)
+                && !own
+                && event.entry.as_ref().and_then(carry_in).is_none()
         };
         let resets: Vec<&Change> = self.events.values().filter(is_reset).collect();
         runs.iter()

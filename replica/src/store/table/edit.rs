@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::id::PartitionId;
 use crate::record;
 use crate::store::table::{Removals, Table, locate, partition_number};
-use crate::store::tree::UNLOGGED;
 use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Hint, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
+use crate::store::tree::{Scratch, UNLOGGED, Value};
 use crate::wal::splice::{Splice, Splices};
 use crate::wal::{self, Change};
 
@@ -117,7 +117,8 @@ impl Table {
         let bytes_before = records.tree.bytes();
         let (old_flags, old_len) = records.tree.edit_at(path, hint, |leaf, found| {
             let old_flags = flags_at(leaf, found);
-            let old_value = found.map_or(&[][..], |index| leaf.record(index).1);
+            let mut scratch = Scratch::new();
+            let old_value = found.map_or(Value::default(), |index| leaf.value(index)).read(&mut scratch);
             let old_len = path.len() + old_value.len();
             if !is_deferred || value.is_none() {
                 let shared = found.ok().and_then(|index| leaf.shared_record(index));
@@ -276,7 +277,8 @@ impl Table {
         self.store_held();
         while let Some(path) = self.deferred_paths.pop_first() {
             let tree = self.records(&path).tree.clone();
-            self.log(&path, if let Lookup::Record(value) = tree.get(&path) { Some(value) } else { None });
+            let value = if let Lookup::Record(value) = tree.get(&path) { Some(value.to_cow()) } else { None };
+            self.log(&path, value.as_deref());
         }
         self.log_events();
     }
@@ -357,7 +359,7 @@ impl Table {
                 match found.ok().filter(|_| flags_at(leaf, found) & (ABSENT | UNKNOWN) == 0) {
                     Some(index) => {
                         leaf.set_flags(index, DIRTY | UNLOGGED);
-                        path.len() + leaf.record(index).1.len()
+                        path.len() + leaf.value(index).len()
                     }
                     None => {
                         forget(leaf, found);

@@ -68,7 +68,7 @@ impl Removals {
         self.prefixes.iter().for_each(|prefix| visit(Change::remove_prefix(prefix)));
         for step in self.shared.iter().flat_map(|table| self.paths.scan((table, None), Direction::Ascending)) {
             if let ScanItem::Record(leaf, index) = step {
-                visit(Change::edit(leaf.path(index), None));
+                visit(Change::edit(&leaf.path(index).to_buf(), None));
             }
         }
     }

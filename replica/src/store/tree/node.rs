@@ -1,4 +1,4 @@
-//! One node of a [tree](super): sorted slots over one buffer of records.
+//! One node of a [tree](super): sorted slots over one [buffer](super::buffer) of records.
 //!
 //! A slot has the four bytes of its path that follow the node's common prefix, so most comparisons are of integers.
 
@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::store::tree::buffer::{
+    Buffer, Comparer, Diffing, HEADER_BYTES, MAX_INLINE_BYTES, Packer, Path, PathBuf, Stem, common_len, size_class,
+};
+use crate::store::tree::value::Value;
 use crate::wal::splice::Splice;
 
 /// A node splits above either limit. Unit tests use small nodes, so that few records make a deep tree.
-const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 128 };
+const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 127 };
 const MAX_BYTES: usize = 16 * 1024;
-/// A larger record has an allocation of its own, which copies of the node share.
-const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 512 };
-/// After this many adjacent inserts a leaf expects more: it grows faster, and splits where they go.
+/// After this many adjacent inserts a leaf expects more: it is packed less often, and splits where they go.
 const MIN_RUN: u8 = 4;
-/// The lengths of the path and the value, before an inline record.
-const HEADER_BYTES: usize = 4;
 /// All paths of a tree start with the same table and partition.
 pub(in crate::store) const SHARED_BYTES: usize = 3;
 
@@ -66,12 +66,14 @@ type LargeRecord = (usize, Arc<Vec<u8>>);
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Node {
     slots: Vec<Slot>,
-    buffer: Vec<u8>,
+    buffer: Buffer,
     pub(super) children: Vec<Arc<Node>>,
     /// The length of a prefix that all paths have in common.
     prefix_len: u32,
     /// The bytes of `buffer` that no slot refers to.
-    garbage_bytes: u32,
+    garbage_bytes: u16,
+    /// The size of the records in `buffer` with their whole paths and values. No packing of them takes more.
+    inline_bytes: u16,
     /// The number of the last checkpoint that took records of this leaf.
     pub(in crate::store) written_in: u32,
     /// The index of the last insert, and the number of inserts in a row that went beside the one before.
@@ -87,16 +89,8 @@ pub(in crate::store) struct Node {
     large_bytes: usize,
 }
 
-#[inline]
-fn head_of(rest: &[u8]) -> u32 {
-    match rest.first_chunk() {
-        Some(head) => u32::from_be_bytes(*head),
-        None => rest.iter().zip([24, 16, 8]).fold(0, |head, (byte, shift)| head | u32::from(*byte) << shift),
-    }
-}
-
-fn common_len(one: &[u8], other: &[u8]) -> usize {
-    one.iter().zip(other).take_while(|(own, theirs)| own == theirs).count()
+fn slot_capacity(len: usize) -> usize {
+    size_class(len * size_of::<Slot>()) / size_of::<Slot>()
 }
 
 impl Node {
@@ -117,16 +111,20 @@ impl Node {
     #[inline]
     pub(in crate::store) fn bytes(&self) -> usize {
         let lists = (self.slots.capacity() + self.children.capacity()) * size_of::<Slot>();
-        size_of::<Self>() + lists + self.buffer.capacity() + self.large_bytes
+        size_of::<Self>() + lists + self.buffer.0.capacity() + self.large_bytes
     }
 
     fn inline_bytes(&self) -> usize {
-        self.buffer.len() - self.garbage_bytes as usize
+        self.inline_bytes.into()
+    }
+
+    fn used_bytes(&self) -> usize {
+        self.buffer.0.len() - usize::from(self.garbage_bytes)
     }
 
     /// Returns whether most of its buffer is unused.
     pub(in crate::store) fn has_much_spare_room(&self) -> bool {
-        self.buffer.capacity() > 2 * self.inline_bytes()
+        self.buffer.0.capacity() > 2 * self.used_bytes()
     }
 
     #[inline]
@@ -146,26 +144,31 @@ impl Node {
         has_slots && self.inline_bytes() + next.inline_bytes() <= MAX_BYTES * 3 / 4 && self.is_leaf() && next.is_leaf()
     }
 
+    /// Returns the path and the value of a slot that is [`LARGE`].
+    #[inline]
+    fn large_record(&self, slot: &Slot) -> (&[u8], &[u8]) {
+        let (path_len, bytes) = self.large[usize::from(slot.at)].as_ref().expect("a slot has its record");
+        bytes.split_at(*path_len)
+    }
+
     #[inline(always)]
-    fn record_of(&self, slot: &Slot) -> (&[u8], &[u8]) {
-        if slot.flags & LARGE != 0 {
-            let (path_len, bytes) = self.large[usize::from(slot.at)].as_ref().expect("a slot has its record");
-            return bytes.split_at(*path_len);
+    fn path_of(&self, slot: &Slot) -> Path<'_> {
+        if slot.flags & LARGE == 0 { self.buffer.path(slot.at.into()) } else { Path::whole(self.large_record(slot).0) }
+    }
+
+    #[inline(always)]
+    pub(in crate::store) fn path(&self, index: usize) -> Path<'_> {
+        self.path_of(&self.slots[index])
+    }
+
+    #[inline(always)]
+    pub(in crate::store) fn value(&self, index: usize) -> Value<'_> {
+        let slot = &self.slots[index];
+        if slot.flags & LARGE == 0 {
+            self.buffer.value(slot.at.into())
+        } else {
+            Value::whole(self.large_record(slot).1)
         }
-        let (header, rest) = self.buffer[usize::from(slot.at)..].split_at(HEADER_BYTES);
-        let (path, rest) = rest.split_at(u16::from_ne_bytes([header[0], header[1]]).into());
-        (path, &rest[..u16::from_ne_bytes([header[2], header[3]]).into()])
-    }
-
-    /// Returns the path and the value of a slot.
-    #[inline]
-    pub(in crate::store) fn record(&self, index: usize) -> (&[u8], &[u8]) {
-        self.record_of(&self.slots[index])
-    }
-
-    #[inline]
-    pub(in crate::store) fn path(&self, index: usize) -> &[u8] {
-        self.record(index).0
     }
 
     /// Changes a large record in place, unless a snapshot shares it. Returns the splices that undo that, in their order.
@@ -228,30 +231,52 @@ impl Node {
         }
     }
 
+    /// Compares the common prefix of a node that has slots with the start of a path.
+    #[inline]
+    fn compare_prefix(&self, path: &[u8]) -> Ordering {
+        let len = self.prefix_len as usize;
+        self.path(0).prefix(len).compare(&path[..len.min(path.len())])
+    }
+
     /// Returns the slot with this path, or the index at which it would be inserted.
     #[inline]
     pub(in crate::store) fn search(&self, path: &[u8]) -> Result<usize, usize> {
         let prefix_len = self.prefix_len as usize;
         if prefix_len > SHARED_BYTES {
-            match path[..prefix_len.min(path.len())].cmp(&self.path(0)[..prefix_len]) {
-                Ordering::Less => return Err(0),
-                Ordering::Greater => return Err(self.len()),
+            match self.compare_prefix(path) {
+                Ordering::Greater => return Err(0),
+                Ordering::Less => return Err(self.len()),
                 Ordering::Equal => {}
             }
         }
-        let head = head_of(&path[prefix_len..]);
+        let head = Path::whole(path).head_at(prefix_len);
         let first = self.slots.partition_point(|slot| slot.head < head);
-        let order = |slot: &Slot| slot.head.cmp(&head).then_with(|| self.record_of(slot).0.cmp(path));
-        match self.slots.get(first).map(order) {
-            Some(Ordering::Equal) => Ok(first),
-            // Appended paths often differ only after their heads.
-            Some(Ordering::Less) if self.slots.last().map(order) == Some(Ordering::Less) => Err(self.len()),
-            Some(Ordering::Less) => {
-                let found = self.slots[first..].binary_search_by(order);
-                found.map(|index| first + index).map_err(|index| first + index)
-            }
-            _ => Err(first),
+        let Some(candidate) = self.slots.get(first).filter(|slot| slot.head == head) else { return Err(first) };
+        if self.slots.get(first + 1).is_some_and(|next| next.head == head) {
+            return self.search_among_equal_heads(first, path);
         }
+        match self.path_of(candidate).compare(path) {
+            Ordering::Equal => Ok(first),
+            order => Err(first + usize::from(order.is_lt())),
+        }
+    }
+
+    /// Searches the slots that have the head of the one at `low`. They are usually the cells of one key.
+    fn search_among_equal_heads(&self, mut low: usize, path: &[u8]) -> Result<usize, usize> {
+        let head = self.slots[low].head;
+        let mut high = low + self.slots[low..].partition_point(|slot| slot.head == head);
+        let mut comparer = Comparer::new(path);
+        // The last comes first, since many paths are appended.
+        let mut probe = high - 1;
+        while low < high {
+            match comparer.order_of(self.path(probe)) {
+                Ordering::Equal => return Ok(probe),
+                Ordering::Less => low = probe + 1,
+                Ordering::Greater => high = probe,
+            }
+            probe = low.midpoint(high);
+        }
+        Err(low)
     }
 
     /// Returns the number of slots before a path.
@@ -266,23 +291,35 @@ impl Node {
         self.search(path).map_or_else(|index| index, |index| index + 1)
     }
 
+    /// Returns the stem that a path shares with one of two slots, which need not exist.
+    #[inline]
+    fn stem_beside(&self, neighbours: [usize; 2], path: &[u8]) -> Stem {
+        let head = Path::whole(path).head_at(self.prefix_len as usize);
+        for slot in neighbours.into_iter().filter_map(|index| self.slots.get(index)) {
+            // The heads tell most paths of other keys, without a look at the buffer.
+            let may_share = slot.head == head || self.prefix_len as usize > SHARED_BYTES + 1;
+            if may_share
+                && slot.flags & LARGE == 0
+                && let Some(stem) = self.buffer.stem_beside(slot.at.into(), path)
+            {
+                return stem;
+            }
+        }
+        Stem::default()
+    }
+
     /// Stores a record, and returns its position and [`LARGE`] if it is.
     #[inline]
-    fn store(&mut self, path: &[u8], value: &[u8]) -> (u16, Flags) {
-        if path.len() + value.len() > MAX_INLINE_BYTES {
+    fn store(&mut self, neighbours: [usize; 2], path: &[u8], value: &[u8], diffing: Diffing) -> (u16, Flags) {
+        if !Buffer::can_hold(path, value) {
             return (self.store_large((path.len(), [path, value].concat().into())), LARGE);
         }
         let bytes = HEADER_BYTES + path.len() + value.len();
-        if self.buffer.capacity() - self.buffer.len() < bytes {
+        if self.buffer.0.capacity() - self.buffer.0.len() < bytes {
             self.make_room(bytes);
         }
-        let at = u16::try_from(self.buffer.len()).expect("a node splits or compacts long before");
-        let [a, b] = (path.len() as u16).to_ne_bytes();
-        let [c, d] = (value.len() as u16).to_ne_bytes();
-        self.buffer.extend_from_slice(&[a, b, c, d]);
-        self.buffer.extend_from_slice(path);
-        self.buffer.extend_from_slice(value);
-        (at, 0)
+        self.inline_bytes += bytes as u16;
+        (self.buffer.push(self.stem_beside(neighbours, path), path, value, diffing), 0)
     }
 
     fn store_large(&mut self, record: LargeRecord) -> u16 {
@@ -293,37 +330,28 @@ impl Node {
         at as u16
     }
 
-    /// Moves the records to a new buffer without garbage, which has room for `bytes` and a little more.
+    /// Moves the records to a new buffer with little garbage, which has room for `bytes` and a little more.
     #[cold]
     fn make_room(&mut self, bytes: usize) {
-        let needed = self.inline_bytes() + bytes;
-        // A leaf at the end of a queue gets more room, so that it is copied less often.
-        let spare = match self.garbage_bytes {
-            0 if self.run >= MIN_RUN => needed.min(MAX_BYTES.saturating_sub(needed) + bytes),
-            0 => needed / 8,
-            _ if self.run >= MIN_RUN => needed / 2,
-            _ => needed / 6,
-        };
-        let mut buffer = Vec::with_capacity(needed + spare);
-        if std::mem::take(&mut self.garbage_bytes) == 0 {
-            buffer.extend_from_slice(&self.buffer);
-        } else {
-            for index in 0..self.len() {
-                if self.slots[index].flags & LARGE == 0 {
-                    let record = self.inline_range(index);
-                    self.slots[index].at = buffer.len() as u16;
-                    buffer.extend_from_slice(&self.buffer[record]);
-                }
-            }
+        // A few removed records are not worth packing the others.
+        if usize::from(self.garbage_bytes) <= self.used_bytes() / 16 {
+            return self.buffer.resize(bytes);
         }
-        self.buffer = buffer;
+        let mut packer = Packer::new(self.inline_bytes());
+        for slot in self.slots.iter_mut().filter(|slot| slot.flags & LARGE == 0) {
+            slot.at = packer.copy(&self.buffer, slot.at.into());
+        }
+        self.buffer = packer.buffer;
+        self.garbage_bytes = 0;
+        // A leaf at the end of a queue gets more room, so that it is packed less often.
+        let divisor = if self.run >= MIN_RUN { 2 } else { 6 };
+        self.buffer.resize(bytes + self.used_bytes() / divisor);
     }
 
+    /// Returns a slot's share of `inline_bytes`.
     #[inline]
-    fn inline_range(&self, index: usize) -> Range<usize> {
-        let at = usize::from(self.slots[index].at);
-        let (path, value) = self.record(index);
-        at..at + HEADER_BYTES + path.len() + value.len()
+    fn inline_bytes_of(&self, index: usize) -> u16 {
+        (HEADER_BYTES + self.path(index).len() + self.value(index).len()) as u16
     }
 
     /// Frees the record of a slot, which must then be removed or get another.
@@ -334,31 +362,33 @@ impl Node {
             self.large_bytes -= freed.map_or(0, |(_, bytes)| bytes.len());
             return;
         }
-        let record = self.inline_range(index);
-        if record.end == self.buffer.len() {
-            self.buffer.truncate(record.start);
+        self.inline_bytes -= self.inline_bytes_of(index);
+        let start = usize::from(self.slots[index].at);
+        let end = self.buffer.value_range(start).end;
+        // The last record is the stem of no other.
+        if end == self.buffer.0.len() {
+            self.buffer.0.truncate(start);
         } else {
-            self.garbage_bytes += record.len() as u32;
+            self.garbage_bytes += (end - start) as u16;
         }
     }
 
     /// Inserts a slot. The gaps on both its sides are as complete as the one that it divides.
     #[inline]
     pub(in crate::store) fn insert(&mut self, index: usize, path: &[u8], value: &[u8], flags: Flags) {
-        let prefix_len = self.prefix_len as usize;
         if self.slots.is_empty() {
             self.prefix_len = path.len() as u32;
-        } else if (index == 0 || index == self.len()) && !path.starts_with(&self.path(0)[..prefix_len]) {
-            self.set_prefix_len(common_len(path, self.path(0)));
+        } else if (index == 0 || index == self.len()) && self.compare_prefix(path).is_ne() {
+            self.set_prefix_len(common_len(path, &self.path(0).to_buf()));
         }
         let step = index.wrapping_sub(std::mem::replace(&mut self.last_insert, index as u8).into());
         (self.run, self.is_descending) = (if step <= 1 { self.run.saturating_add(1) } else { 0 }, step == 0);
-        let (at, large) = self.store(path, value);
+        let (at, large) = self.store([index.wrapping_sub(1), index], path, value, Diffing::Allowed);
         let complete = if self.is_complete_before(index) { COMPLETE_AFTER } else { 0 };
         if self.slots.len() == self.slots.capacity() {
-            self.slots.reserve_exact(2 + self.len() / 4);
+            self.slots.reserve_exact(slot_capacity(self.len() + 1) - self.len());
         }
-        let head = head_of(&path[self.prefix_len as usize..]);
+        let head = Path::whole(path).head_at(self.prefix_len as usize);
         self.slots.insert(index, Slot { head, at, flags: flags | large | complete, is_used: false.into() });
         self.has_dirty |= flags & DIRTY != 0;
     }
@@ -366,22 +396,22 @@ impl Node {
     fn set_prefix_len(&mut self, prefix_len: usize) {
         self.prefix_len = prefix_len as u32;
         for index in 0..self.len() {
-            self.slots[index].head = head_of(&self.path(index)[prefix_len..]);
+            self.slots[index].head = self.path(index).head_at(prefix_len);
         }
     }
 
-    /// Replaces the value of the slot with this path, in place if its length is the same.
+    /// Replaces the value of the slot with this path, in place if possible.
     #[inline]
     pub(in crate::store) fn set(&mut self, index: usize, path: &[u8], value: &[u8], flags: Flags) {
         self.set_flags(index, flags);
         let Slot { at, flags, .. } = self.slots[index];
-        if flags & LARGE == 0 && self.record(index).1.len() == value.len() {
-            return self.buffer[usize::from(at) + HEADER_BYTES + path.len()..][..value.len()].copy_from_slice(value);
+        if flags & LARGE == 0 && self.buffer.overwrite(at.into(), value) {
+            return;
         }
         self.free(index);
         // A compaction skips large records.
         self.slots[index].flags |= LARGE;
-        let (at, large) = self.store(path, value);
+        let (at, large) = self.store([index.wrapping_sub(1), index + 1], path, value, Diffing::Off);
         let slot = &mut self.slots[index];
         slot.at = at;
         slot.flags = slot.flags & !LARGE | large;
@@ -396,7 +426,7 @@ impl Node {
         self.set_complete_before(index, is_complete);
         if self.slots.is_empty() {
             self.prefix_len = 0;
-        } else if self.garbage_bytes as usize > self.inline_bytes().max(MAX_INLINE_BYTES)
+        } else if self.garbage_bytes as usize > self.used_bytes().max(MAX_INLINE_BYTES)
             && index > 0
             && index < self.len()
         {
@@ -407,15 +437,12 @@ impl Node {
 
     /// Builds a node of the slots of other nodes, without spare room.
     fn of_slots<'n>(slots: impl Iterator<Item = (&'n Self, usize)> + Clone) -> Self {
-        let is_inline = |(node, index): &(&Self, usize)| node.slots[*index].flags & LARGE == 0;
-        let bytes = slots.clone().filter(is_inline).map(|(node, index)| node.inline_range(index).len()).sum();
-        let mut built = Self { buffer: Vec::with_capacity(bytes), ..Self::default() };
-        built.slots.reserve_exact(slots.clone().count());
+        let mut built = Self { slots: Vec::with_capacity(slot_capacity(slots.clone().count())), ..Self::default() };
+        let mut packer = Packer::new(slots.clone().next().map_or(0, |(node, _)| node.used_bytes()));
         for (node, index) in slots {
             let mut slot = node.slots[index].clone();
             if slot.flags & LARGE == 0 {
-                slot.at = built.buffer.len() as u16;
-                built.buffer.extend_from_slice(&node.buffer[node.inline_range(index)]);
+                slot.at = packer.copy(&node.buffer, slot.at.into());
             } else if let Some(record) = &node.large[usize::from(slot.at)] {
                 slot.at = built.store_large(record.clone());
             }
@@ -423,8 +450,11 @@ impl Node {
             built.written_in = built.written_in.max(node.written_in);
             built.slots.push(slot);
         }
+        built.inline_bytes = packer.whole_bytes as u16;
+        built.buffer = packer.buffer;
+        built.buffer.resize(0);
         if let Some(last) = built.len().checked_sub(1) {
-            built.set_prefix_len(common_len(built.path(0), built.path(last)));
+            built.set_prefix_len(common_len(&built.path(0).to_buf(), &built.path(last).to_buf()));
         }
         built
     }
@@ -448,23 +478,45 @@ impl Node {
         leaf
     }
 
+    /// Moves the last slot of a leaf into a new one. The others stay as they are.
+    fn split_off_last(&mut self) -> Self {
+        let last = self.len() - 1;
+        let starts_complete = self.is_complete_before(last);
+        let mut upper = Self { starts_complete, run: self.run, ..Self::of_slots(std::iter::once((&*self, last))) };
+        self.free(last);
+        self.slots.pop();
+        // A run that has filled several leaves will likely fill the next one too.
+        if self.run == u8::MAX {
+            upper.buffer.resize(self.used_bytes());
+            upper.slots.reserve_exact(slot_capacity(last) - 1);
+        }
+        self.run = 0;
+        self.buffer.resize(0);
+        upper
+    }
+
     /// Moves the upper half into a new node, and returns that with its least path. A run of inserts leaves a full leaf
     /// behind.
-    pub(super) fn split(&mut self) -> (Vec<u8>, Self) {
+    pub(super) fn split(&mut self) -> (PathBuf, Self) {
         let middle = match self.run >= MIN_RUN && self.is_leaf() {
             true => (usize::from(self.last_insert) + usize::from(self.is_descending)).clamp(1, self.len() - 1),
             false => self.len() / 2,
         };
+        let mut least = self.path(middle).to_buf();
+        if self.is_leaf() {
+            least.truncate(common_len(&self.path(middle - 1).to_buf(), &least) + 1);
+            if middle + 1 == self.len() {
+                return (least, self.split_off_last());
+            }
+        }
         let slots = |range: Range<usize>| Self::of_slots(range.map(|index| (&*self, index)));
         let lower = Self { starts_complete: self.starts_complete, ..slots(0..middle) };
         if self.is_leaf() {
             let upper = Self { starts_complete: self.is_complete_before(middle), ..slots(middle..self.len()) };
-            let least = self.path(middle)[..=common_len(self.path(middle - 1), self.path(middle))].to_vec();
             *self = lower;
             return (least, upper);
         }
         let upper = slots(middle + 1..self.len());
-        let least = self.path(middle).to_vec();
         let upper = Self { children: self.children.split_off(middle + 1), has_dirty: self.has_dirty, ..upper };
         *self = Self { children: std::mem::take(&mut self.children), has_dirty: self.has_dirty, ..lower };
         (least, upper)

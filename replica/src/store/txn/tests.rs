@@ -84,8 +84,12 @@ fn transact(name: &[u8], table: &RefCell<Table>, store: &MemoryStore, model: &mu
                 model.change(Change::edit(&at, None));
             }
             _ => {
-                let value =
-                    vec![rng.u8(..); [0, 3, 3, 20, 100][rng.usize(..5)] * if rng.u8(..100) == 0 { 700 } else { 1 }];
+                let len = [0, 3, 12, 12, 20, 40, 100][rng.usize(..7)] * if rng.u8(..100) == 0 { 700 } else { 1 };
+                // Values differ in few bytes, so that many are stored as diffs.
+                let mut value = vec![7; len];
+                for _ in 0..len.min(2) {
+                    value[rng.usize(..len)] = rng.u8(..);
+                }
                 if name == KEYS && value.len() < 50 {
                     txn.put_key_record(&at, &value, txn.find(&at, |_| ()).unwrap().1);
                     assert!(txn.is_edited() && txn.shared(&at).is_none());

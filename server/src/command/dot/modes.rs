@@ -166,8 +166,7 @@ pub(crate) fn context_of(
 ) -> Result<(Reply, usize), ()> {
     let Answer::Found(found) = answer else { return Err(()) };
     let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };
-    let context = state.live.dots().copied().collect();
-    let observed = Observed { context, seen: reading::tallies(&state.live).reset() };
+    let observed = Observed::of(state);
     Ok((
         node.seals.seal(&observed, &node.slots.token_name(database, key), &CellId::value()),
         reading::siblings(&state.live).len(),

@@ -157,13 +157,14 @@ impl Core {
         partition: PartitionId,
         attempt: Attempt,
     ) {
-        if self.can_write_notes(partition) {
+        if self.can_write_unasked(partition) {
             let changes = self.write_cancellations(turn, partition, &[attempt], &[]);
             self.send_unacknowledged(turn, partition, &changes);
         }
     }
 
-    fn can_write_notes(&self, partition: PartitionId) -> bool {
+    /// Returns whether this node can write events that no request has asked for.
+    pub(in crate::core) fn can_write_unasked(&self, partition: PartitionId) -> bool {
         self.is_replica(partition)
             && self.can_be_read_now(partition)
             && !self.needs_incarnation
@@ -195,7 +196,7 @@ impl Core {
 
     #[cold]
     fn apply_due_cancellations(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if !self.can_write_notes(partition) {
+        if !self.can_write_unasked(partition) {
             return;
         }
         let env = self.env(turn.now);
