@@ -127,18 +127,18 @@ impl Dump {
     /// The [`Failure`] of a write.
     pub fn restore(&self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         // Also removes the notes of a key that no longer exists.
-        keys.write(key, &Write::RemoveKey)?;
+        keys.apply(key, &Write::RemoveKey)?;
         if self.contents.is_empty() || self.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= keys.now_ms()) {
             return Ok(());
         }
         match &self.contents {
-            Contents::String(value) => drop(keys.write(key, &Write::Set(value.0.clone()))?),
-            Contents::Set(members) => drop(keys.write(key, &Write::Add(members.clone()))?),
-            Contents::Hash(fields) => drop(keys.write(key, &Write::Put(CellKind::Field, fields.clone()))?),
+            Contents::String(value) => drop(keys.apply(key, &Write::Set(value.0.clone()))?),
+            Contents::Set(members) => drop(keys.apply(key, &Write::Add(members.clone()))?),
+            Contents::Hash(fields) => drop(keys.apply(key, &Write::Put(CellKind::Field, fields.clone()))?),
             Contents::ExpiringHash(fields) => {
                 let now_ms = keys.now_ms();
                 for (field, value, at_ms) in fields.iter().filter(|(.., at_ms)| at_ms.is_none_or(|ms| ms > now_ms)) {
-                    keys.write(key, &Write::Put(CellKind::Field, vec![(field.clone(), value.clone())]))?;
+                    keys.apply(key, &Write::Put(CellKind::Field, vec![(field.clone(), value.clone())]))?;
                     if at_ms.is_some() {
                         keys.expire_field(key, &field.0, *at_ms)?;
                     }
@@ -146,7 +146,7 @@ impl Dump {
             }
             Contents::Sorted(members) => {
                 let cells = members.iter().map(|(member, score)| (member.clone(), score_text(*score)));
-                keys.write(key, &Write::Put(CellKind::Score, cells.collect()))?;
+                keys.apply(key, &Write::Put(CellKind::Score, cells.collect()))?;
             }
             Contents::Stream(entries) => {
                 let note = |(name, value): &(ByteString, ByteString)| {
@@ -154,11 +154,11 @@ impl Dump {
                 };
                 let notes: Vec<_> = entries.iter().filter_map(note).collect();
                 let entries = entries.iter().filter(|entry| note(entry).is_none()).cloned().collect();
-                keys.write(key, &Write::Put(CellKind::Entry, entries))?;
+                keys.apply(key, &Write::Put(CellKind::Entry, entries))?;
                 if !notes.is_empty() {
                     let notes =
                         notes.iter().map(|(name, value)| (name.clone(), group::copied_note(&name.0, value, keys)));
-                    keys.write(key, &Write::Put(CellKind::Note, notes.collect()))?;
+                    keys.apply(key, &Write::Put(CellKind::Note, notes.collect()))?;
                 }
             }
             Contents::Json(text) => document::create(key, &text.0, keys)?,
@@ -166,7 +166,7 @@ impl Dump {
                 let mut last: Option<Vec<u8>> = None;
                 for element in elements {
                     let name = Position::pushed_last(last.as_deref(), keys.now(), &keys.next_dot()).into_name();
-                    keys.write(key, &Write::Put(CellKind::Item, vec![(ByteString(name.clone()), element.clone())]))?;
+                    keys.apply(key, &Write::Put(CellKind::Item, vec![(ByteString(name.clone()), element.clone())]))?;
                     last = Some(name);
                 }
             }

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use replica::{Answer, Failure, KeyCount, Namespace, PARTITIONS, PartitionId};
+use replica::{Answer, Failure, KeyCount, Namespace, PARTITIONS, PartitionId, Request};
 
 use crate::clients::pubsub::Topic;
 use crate::command::admin::reflection::name_of;
 use crate::command::admin::settings::durability;
 use crate::command::admin::snapshots::write_commands;
 use crate::command::data::keys::census;
-use crate::command::requests::per_partition_r1;
+use crate::command::requests::partition_request;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
@@ -41,21 +41,27 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let wanted: Vec<String> =
         arguments.skip(1).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
-    // Counting keys asks every partition, so do it only on request.
-    let needs_census = is_wanted("Keyspace", &wanted);
-    let requests = if needs_census { per_partition_r1(session, node, &census(true, node)) } else { Vec::new() };
-    Step::ask_all(requests, move |answers, node| Reply::Verbatim(describe(node, &databases(&answers), &wanted)))
+    let (known, mut unknown) = match session.direct.as_deref() {
+        _ if !is_wanted("Keyspace", &wanted) => Default::default(),
+        // The counts must include the connection's earlier writes.
+        Some(direct) if session.has_connection() && direct.is_first.get() => direct.known_census(),
+        _ => (Default::default(), PartitionId::all().collect()),
+    };
+    unknown.retain(|partition| partition.number() < node.slots.partitions());
+    let mut template = partition_request(session, node, census(true, node));
+    template.quorum.nodes = Some(1);
+    let requests = unknown.into_iter().map(|partition| Request { partition, ..template.clone() }).collect();
+    Step::ask_all(requests, move |answers, node| Reply::Verbatim(describe(node, &databases(known, &answers), &wanted)))
 }
 
-/// Adds up the censuses of the partitions. A script in a cluster reaches only one, and gets no counts.
-fn databases(answers: &[Answer]) -> BTreeMap<Namespace, KeyCount> {
-    let mut all = BTreeMap::<_, KeyCount>::new();
+/// Adds the censuses of partitions to the known counts. A script in a cluster reaches only one, and gets no counts.
+fn databases(mut sum: [KeyCount; Namespace::COUNT], answers: &[Answer]) -> BTreeMap<Namespace, KeyCount> {
     if !answers.contains(&Answer::Failed(Failure::NotOfOneKey)) {
         for (database, count) in answers.iter().flat_map(Answer::census) {
-            *all.entry(database).or_default() += count;
+            sum[database.index()] += count;
         }
     }
-    all
+    Namespace::all().zip(sum).filter(|(_, count)| count.keys > 0).collect()
 }
 
 fn is_wanted(section: &str, wanted: &[String]) -> bool {
@@ -77,10 +83,12 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
         }
         text.push_str("\r\n");
     };
-    section("Server", &server(node));
+    let if_wanted =
+        |name: &str, lines: fn(&Node) -> Lines| if is_wanted(name, wanted) { lines(node) } else { Lines::new() };
+    section("Server", &if_wanted("Server", server));
     section("Clients", &clients(node));
-    section("Memory", &memory(node));
-    section("Persistence", &persistence(node));
+    section("Memory", &if_wanted("Memory", memory));
+    section("Persistence", &if_wanted("Persistence", persistence));
     let errors = node.stats.errors();
     section("Stats", &stats(node, &errors));
     section("Replication", &[("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]);
@@ -96,7 +104,7 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
     let errors = errors.iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}")));
     section("Errorstats", &borrowed(&errors.collect::<Vec<_>>()));
     section("Cluster", &[("cluster_enabled", node.config.announce_cluster.to_string())]);
-    section("Dotted", &dotted(node));
+    section("Dotted", &if_wanted("Dotted", dotted));
     let counted = node.peers.counters.all().map(|(name, _, value)| (name, value.to_string()));
     section("Peers", &counted);
     let keys = databases.iter().map(|(database, KeyCount { keys, expiring, ttl_ms, .. })| {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crdt::reading;
 use replica::{ByteString, CellKind, Keys, Position, Read, Start, Write};
+use smallvec::SmallVec;
 
 use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
@@ -175,12 +176,6 @@ fn len(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
     size(keys, key, CellKind::Item)
 }
 
-fn put_at(keys: &mut Keys<'_, '_>, key: &[u8], position: Position, element: &[u8]) -> Result<Vec<u8>, Refused> {
-    let name = position.into_name();
-    keys.put_new(key, CellKind::Item, name.clone(), element)?;
-    Ok(name)
-}
-
 fn push<'e>(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -188,18 +183,25 @@ fn push<'e>(
     elements_in: impl Iterator<Item = &'e [u8]>,
 ) -> Result<u64, Refused> {
     // An expired list counts as empty: the first write removes its elements.
-    let mut count = len(keys, key)?;
-    let mut last = if count == 0 { None } else { keys.outermost(key, CellKind::Item, end.start())? };
+    let count = len(keys, key)?;
+    let outermost = if count == 0 { None } else { keys.outermost(key, CellKind::Item, end.start())? };
+    let mut dot = keys.next_dot();
+    let mut cells = SmallVec::<[(Vec<u8>, &[u8]); 1]>::new();
     for element in elements_in {
-        let dot = keys.next_dot();
+        let last = cells.last().map(|(name, _)| name).or(outermost.as_ref()).map(Vec::as_slice);
         let position = match end {
-            End::Left => Position::pushed_first(last.as_deref(), keys.now(), &dot),
-            End::Right => Position::pushed_last(last.as_deref(), keys.now(), &dot),
+            End::Left => Position::pushed_first(last, keys.now(), &dot),
+            End::Right => Position::pushed_last(last, keys.now(), &dot),
         };
-        last = Some(put_at(keys, key, position, element)?);
-        count += 1;
+        cells.push((position.into_name(), element));
+        // Each element uses up a dot, so no later position has the same.
+        dot.counter += 1;
     }
-    Ok(count)
+    match &mut cells[..] {
+        [(name, element)] => keys.put_new(key, CellKind::Item, std::mem::take(name), element)?,
+        cells => keys.put_all_new(key, CellKind::Item, cells.iter().map(|(name, element)| (&name[..], *element)))?,
+    }
+    Ok(count + cells.len() as u64)
 }
 
 fn remove(keys: &mut Keys<'_, '_>, key: &[u8], found: &[Element]) -> Result<(), Refused> {
@@ -347,12 +349,12 @@ fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         return Err(Reply::error("ERR no such key").into());
     }
     let at = arguments.integer(2)?;
-    let (end, offset) = if at >= 0 { (End::Left, at as u64) } else { (End::Right, at.unsigned_abs() - 1) };
-    if offset >= count {
+    if !(-(count as i64)..count as i64).contains(&at) {
         return Err(Reply::error("ERR index out of range").into());
     }
-    if let Some(name) = positions(keys, key, (end, offset + 1), &mut |_| true)?.pop() {
-        let put = Write::Put(CellKind::Item, vec![(name, ByteString::from(arguments.get(3)))]);
+    let found = keys.read(key, &Read::Slice { kind: CellKind::Item, from: at, to: at })?;
+    if let Some((name, _)) = found.of(CellKind::Item).next() {
+        let put = Write::Put(CellKind::Item, vec![(name.into(), ByteString::from(arguments.get(3)))]);
         keys.apply(key, &put)?;
     }
     Ok(Reply::ok())

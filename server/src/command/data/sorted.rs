@@ -9,7 +9,7 @@ mod range;
 use std::sync::Arc;
 
 use crdt::rules::Label;
-use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write};
+use replica::{ByteString, CellId, CellKind, Keys, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
@@ -137,14 +137,6 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// A member and its score.
 pub(crate) type Scored = (Vec<u8>, f64);
-
-/// All members in their order: by score, then by name.
-fn in_order(found: &Found) -> Vec<Scored> {
-    let cells = found.of(CellKind::Score);
-    let mut all: Vec<Scored> = cells.filter_map(|(name, cell)| Some((name.to_vec(), score_of(&cell.live)?))).collect();
-    sort(&mut all);
-    all
-}
 
 fn sort(all: &mut [Scored]) {
     all.sort_by(|(x, of_x), (y, of_y)| (of_x + 0.0).total_cmp(&(of_y + 0.0)).then_with(|| x.cmp(y)));

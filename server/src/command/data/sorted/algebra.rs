@@ -9,11 +9,11 @@ use crate::cold;
 use crate::command::data::operands;
 use crate::command::data::sets::{SetOp, keys_and_limit};
 use crate::command::data::sorted::range::RangeQuery;
-use crate::command::data::sorted::{STORE_KEYS, Scored, in_order, sort, to_reply};
+use crate::command::data::sorted::{STORE_KEYS, Scored, sort, to_reply};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, request};
 use crate::command::spec::COUNTED;
-use crate::keyspace::dump::Contents;
+use crate::keyspace::dump::{Contents, score_of};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{Call, decode_reply};
@@ -102,35 +102,51 @@ impl Combination {
         Ok(parsed)
     }
 
-    /// Combines the sets. `indexes` gives the index in `sets` of each key.
-    fn combine(&self, sets: &[Vec<Scored>], indexes: &[usize]) -> Vec<Scored> {
+    /// Combines the sets. `indexes` gives the index in `sets` of each key. They and the result are in the order of names.
+    fn combine(&self, sets: &[Vec<(&[u8], f64)>], indexes: &[usize]) -> Vec<Scored> {
         debug_assert_eq!(indexes.len(), self.weights.len(), "each key has a weight");
         let mut sets = indexes.iter().zip(&self.weights).map(|(index, weight)| {
-            let weighed = sets[*index].iter().map(|(member, score)| (member.clone(), zero_if_nan(*score * *weight)));
-            weighed.collect::<BTreeMap<_, _>>()
+            sets[*index].iter().map(move |(member, score)| (*member, zero_if_nan(*score * *weight)))
         });
-        let first = sets.next().unwrap_or_default();
-        let all = sets.fold(first, |mut result, set| {
-            match self.op {
-                SetOp::Union => {
-                    for (member, score) in set {
-                        result.entry(member).and_modify(|it| *it = self.aggregate.apply(*it, score)).or_insert(score);
-                    }
+        let mut result: Vec<(&[u8], f64)> = sets.next().into_iter().flatten().collect();
+        let mut distinct = result.len();
+        for set in sets {
+            if self.op == SetOp::Union {
+                result.extend(set);
+                // Merging after each of many small sets would be quadratic.
+                if result.len() > 2 * distinct {
+                    self.merge_repeated(&mut result);
+                    distinct = result.len();
                 }
-                SetOp::Intersection => {
-                    result.retain(|member, _| set.contains_key(member));
-                    result.iter_mut().for_each(|(member, score)| *score = self.aggregate.apply(*score, set[member]));
-                }
-                SetOp::Difference => result.retain(|member, _| !set.contains_key(member)),
+                continue;
             }
-            result
-        });
-        let mut all: Vec<Scored> = all.into_iter().collect();
-        sort(&mut all);
-        all
+            let mut set = set.peekable();
+            result.retain_mut(|(member, score)| {
+                while set.next_if(|(other, _)| other < member).is_some() {}
+                let found = set.next_if(|(other, _)| other == member);
+                *score = found.map_or(*score, |(_, other)| self.aggregate.apply(*score, other));
+                found.is_some() == (self.op == SetOp::Intersection)
+            });
+        }
+        if result.len() > distinct {
+            self.merge_repeated(&mut result);
+        }
+        result.into_iter().map(|(member, score)| (member.to_vec(), score)).collect()
     }
 
-    /// Reads the sets, and continues with their combination.
+    /// Sorts members by name, and aggregates the scores of each in their order.
+    fn merge_repeated(&self, all: &mut Vec<(&[u8], f64)>) {
+        all.sort_by_key(|(member, _)| *member);
+        all.dedup_by(|(member, score), (kept, sum)| {
+            let is_repeated = member == kept;
+            if is_repeated {
+                *sum = self.aggregate.apply(*sum, *score);
+            }
+            is_repeated
+        });
+    }
+
+    /// Reads the sets, and continues with their combination in the order of names.
     fn run(
         self,
         destination: Option<&[u8]>,
@@ -156,10 +172,11 @@ impl Combination {
             let mut sets = Vec::with_capacity(operands.len());
             for found in &operands {
                 sets.push(match found.kind {
-                    None | Some(CellKind::Score) => in_order(found),
-                    Some(CellKind::Member) => {
-                        found.of(CellKind::Member).map(|(name, _)| (name.to_vec(), 1.0)).collect()
-                    }
+                    None | Some(CellKind::Score) => found
+                        .of(CellKind::Score)
+                        .filter_map(|(name, cell)| Some((name, score_of(&cell.live)?)))
+                        .collect(),
+                    Some(CellKind::Member) => found.of(CellKind::Member).map(|(name, _)| (name, 1.0)).collect(),
                     Some(_) => return Reply::wrong_type().into(),
                 });
             }
@@ -172,7 +189,10 @@ fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op
     match Combination::parse(arguments, 1, op) {
         Ok(parsed) => {
             let with_scores = parsed.with_scores;
-            parsed.run(None, session, node, move |all, _| to_reply(all, with_scores).into())
+            parsed.run(None, session, node, move |mut all, _| {
+                sort(&mut all);
+                to_reply(all, with_scores).into()
+            })
         }
         Err(refused) => refused.into_step(node),
     }
