@@ -1,5 +1,6 @@
 //! Runs every command on a key, and on one a hundred times as large. Its costs must grow no faster than `growth/rows.txt` says.
 
+mod ageing;
 mod meter;
 mod nodes;
 
@@ -82,6 +83,9 @@ fn fixture(name: &str, size: usize) -> (Vec<String>, &'static str, &'static str)
         "string" => (format!("SETRANGE k {} x", size * STRING_BYTES), "STRLEN k", "SETBIT k 99 1"),
         "set" => (format!("SADD k {}", all(&|n| format!("m{n}"))), "SCARD k", "SADD k other"),
         "hash" => (format!("HSET k {}", all(&|n| format!("m{n} {n}"))), "HLEN k", "HSET k other 1"),
+        "expiring" => {
+            (format!("HSETEX k EX 900 FIELDS {size} {}", all(&|n| format!("m{n} {n}"))), "HLEN k", "HSET k other 1")
+        }
         "zset" => (format!("ZADD k {}", all(&|n| format!("{n} m{n}"))), "ZCARD k", "ZINCRBY k 1 other"),
         "names" => (format!("ZADD k {}", all(&|n| format!("0 m{n:04}"))), "ZCARD k", "ZADD k 0 other"),
         "places" => (
@@ -134,12 +138,17 @@ fn measure(rows: &[Row], size: usize, setting: Setting) -> Vec<Costs> {
         }
         let (before, command) = row.command.rsplit_once("; ").unwrap_or(("PING", row.command));
         before.split("; ").for_each(|command| drop(nodes.run(command)));
+        if row.fixture == "expiring" {
+            nodes.run("HSETEX k PX 1 FIELDS 1 gone v");
+            nodes.advance_wall_clock(2);
+        }
         if command.starts_with("DOT.PU") {
             nodes.sync_device();
         }
         if setting == Setting::AfterRestart {
             nodes.restart();
         }
+        let command = &command.replace("<middle>", &(size / 2).to_string());
         nodes.measure(through, command, (setting == Setting::BusyCluster).then_some(write))
     };
     let measure_row = |row: &Row| match setting {

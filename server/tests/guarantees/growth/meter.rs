@@ -44,6 +44,10 @@ impl Costs {
         Self(COUNTS.with(|counts| counts.each_ref().map(Cell::take)))
     }
 
+    pub fn of(self, cost: Cost) -> u64 {
+        self.0[cost as usize]
+    }
+
     pub fn min(self, other: Self) -> Self {
         Self(std::array::from_fn(|at| self.0[at].min(other.0[at])))
     }

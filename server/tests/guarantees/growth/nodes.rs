@@ -34,6 +34,10 @@ pub struct Nodes {
     answers: BTreeMap<RequestId, Answer>,
     requests: u64,
     now_ms: u64,
+    /// The wall clock at the time 0.
+    start_ms: u64,
+    /// The node that gets no events.
+    down: Option<usize>,
     /// The next requests of a device that is in sync with `k`, and has made one edit.
     pull: Vec<u8>,
     push: Vec<u8>,
@@ -53,6 +57,8 @@ impl Nodes {
             answers,
             requests: 0,
             now_ms: 0,
+            start_ms: START_MS,
+            down: None,
             pull: Vec::new(),
             push: Vec::new(),
         };
@@ -63,18 +69,73 @@ impl Nodes {
             nodes.start(Arc::new(view), Actor { node: *owner, incarnation }, Disk::default());
         }
         nodes.node.assume_view(Arc::clone(&nodes.replicas[0].view));
-        for _ in 0..30 {
-            nodes.now_ms += TICK_MS;
-            nodes.in_flight.extend((0..size).map(|at| (at, Event::Tick)));
-            nodes.settle();
-        }
+        nodes.tick(30);
         nodes
     }
 
-    fn start(&mut self, view: Arc<View>, actor: Actor, mut disk: Disk) {
-        let mut core = cluster::core(actor, Settings::default(), &[self.partition], &mut disk, &self.node);
+    pub fn tick(&mut self, times: usize) {
+        for _ in 0..times {
+            self.now_ms += TICK_MS;
+            self.in_flight.extend((0..self.replicas.len()).map(|at| (at, Event::Tick)));
+            self.settle();
+        }
+    }
+
+    pub fn advance_wall_clock(&mut self, ms: u64) {
+        self.start_ms += ms;
+    }
+
+    /// Stops a node of a cluster, and lets the others notice.
+    pub fn stop(&mut self, at: usize) {
+        self.down = Some(at);
+        self.announce(None);
+    }
+
+    /// Starts the stopped node again.
+    pub fn resume(&mut self) {
+        let at = self.down.take().unwrap();
+        let Replica { view, core, disk } = &mut self.replicas[at];
+        disk.checkpoint(core);
+        let actor = Actor { node: view.me, incarnation: new_incarnation(1) };
+        *core = Self::open(actor, self.partition, disk, &self.node);
+        self.announce(Some(actor));
+    }
+
+    fn announce(&mut self, restarted: Option<Actor>) {
+        let up = (0..self.replicas.len()).filter(|at| Some(*at) != self.down);
+        let alive: Vec<_> = up.map(|at| self.replicas[at].view.me).collect();
+        for (at, replica) in self.replicas.iter_mut().enumerate() {
+            let mut view = View::clone(&replica.view);
+            if let Some(actor) = restarted {
+                view.members.nodes.get_mut(&actor.node).unwrap().incarnation = actor.incarnation;
+            }
+            replica.view = Arc::new(view.with_alive(alive.iter().copied().collect()));
+            self.in_flight.push_back((at, Event::View(Arc::clone(&replica.view))));
+        }
+        self.node.assume_view(Arc::clone(&self.replicas[self.first_up()].view));
+        self.tick(30);
+    }
+
+    fn first_up(&self) -> usize {
+        usize::from(self.down == Some(0))
+    }
+
+    /// Returns the size of the keys, and the number of intervals in the clock.
+    pub fn stored(&self) -> (u64, u64) {
+        let core = &self.replicas[self.first_up()].core;
+        (core.usage().bytes, core.clock(self.partition).unwrap().stretches().count() as u64)
+    }
+
+    fn open(actor: Actor, partition: PartitionId, disk: &mut Disk, node: &Arc<Node>) -> Core {
+        let settings = Settings { expiry_grace_ms: cluster::GRACE_MS, ..Settings::default() };
+        let mut core = cluster::core(actor, settings, &[partition], disk, node);
         core.set_connection_mask(u64::MAX);
         core.set_table_limit(usize::MAX);
+        core
+    }
+
+    fn start(&mut self, view: Arc<View>, actor: Actor, mut disk: Disk) {
+        let core = Self::open(actor, self.partition, &mut disk, &self.node);
         self.in_flight.push_back((self.replicas.len(), Event::View(Arc::clone(&view))));
         self.replicas.push(Replica { view, core, disk });
     }
@@ -89,10 +150,14 @@ impl Nodes {
     }
 
     fn handle(&mut self, at: usize, event: Event) {
+        if self.down == Some(at) {
+            return;
+        }
         let Replica { view, core, disk } = &mut self.replicas[at];
         let (me, visited, store) = (view.me, core.visited_records(), Metered(&disk.store));
         let mut actions = Vec::new();
-        let mut turn = core.turn(Now { mono_ms: self.now_ms, wall_ms: START_MS + self.now_ms }, &store, &mut actions);
+        let mut turn =
+            core.turn(Now { mono_ms: self.now_ms, wall_ms: self.start_ms + self.now_ms }, &store, &mut actions);
         if let Event::View(view) = &event {
             turn.use_bundles(&view.members.nodes.keys().copied().collect());
         }
@@ -169,10 +234,21 @@ impl Nodes {
     }
 
     fn reply(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
+        match self.reply_or_error(through, command, other_write) {
+            Reply::Error(why) => panic!("{command:.80}: {why}"),
+            reply => reply,
+        }
+    }
+
+    /// As [`Self::run`], for a command that may fail.
+    pub fn attempt(&mut self, command: &str) -> Reply {
+        self.reply_or_error(self.first_up(), command, None)
+    }
+
+    fn reply_or_error(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
         let mut step = self.begin(command);
         let reply = loop {
             step = match step {
-                Step::Reply(Reply::Error(why)) => panic!("{command:.80}: {why}"),
                 Step::Reply(reply) => break reply,
                 Step::Ask(requests, finish) => finish(self.ask(through, requests, other_write), &self.node),
                 _ => panic!("{command} waits"),
@@ -208,7 +284,7 @@ impl Nodes {
     }
 
     pub fn run(&mut self, command: &str) -> Reply {
-        self.reply(0, command, None)
+        self.reply(self.first_up(), command, None)
     }
 
     /// Returns the costs of a command on all nodes, with those of the other client's writes meanwhile.
