@@ -8,6 +8,8 @@ use std::alloc::System as Heap;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ptr::null_mut;
+use std::sync::Once;
+use std::time::Duration;
 
 // On Linux it overrides the system's `malloc`. As a global allocator it would get an alignment with every call, which costs 50% more.
 #[cfg(target_os = "linux")]
@@ -36,8 +38,26 @@ thread_local! {
     static STACKS: [Stack; SIZES] = const { [const { Stack { top: Cell::new(null_mut()), room: Cell::new(0) } }; SIZES] };
 }
 
+pub(crate) fn prepare_worker() {
+    static PURGER: Once = Once::new();
+    keep_freed_blocks();
+    // Without the thread, the process only keeps more memory.
+    PURGER.call_once(|| _ = std::thread::Builder::new().name("purge".into()).spawn(purge_regularly));
+}
+
+/// mimalloc returns free memory to the system only when more is freed, so an idle process would keep it.
+///
+/// The call also visits every page of its own thread, which would stall a worker.
+fn purge_regularly() {
+    loop {
+        std::thread::sleep(Duration::from_secs(1));
+        // SAFETY: Any thread may call it at any time.
+        unsafe { libmimalloc_sys::mi_collect(false) }
+    }
+}
+
 /// Makes this thread keep freed blocks. They are lost when it ends.
-pub(crate) fn keep_freed_blocks() {
+fn keep_freed_blocks() {
     STACKS.with(|stacks| {
         for (index, stack) in stacks.iter().enumerate() {
             stack.room.set(KEPT_BYTES / block_of(index).size());

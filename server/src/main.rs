@@ -130,7 +130,7 @@ enum Task {
 
 fn main() -> ExitCode {
     server::os::memory::SET_ALLOCATOR_FRUGAL.get_or_init(|| allocator::set_frugal);
-    server::os::memory::ON_WORKER_START.get_or_init(|| allocator::keep_freed_blocks);
+    server::os::memory::ON_WORKER_START.get_or_init(|| allocator::prepare_worker);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |why| {
         if !server::storage::engine::bears_panic() {
