@@ -2,7 +2,7 @@
 //! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, feeds, job queues,
 //! and large keys. It is one run on one machine.
 //!
-//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind, conda-forge's valkey-server,
+//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind, conda-forge's valkey-server and kvrocks,
 //! and takes about half an hour in full. Both servers run with the same durability: `appendfsync everysec` against
 //! `--durability interval`, and `appendfsync always` against `--durability always`.
 //!
@@ -16,6 +16,7 @@ mod costs;
 mod documents;
 mod failover;
 mod feeds;
+mod footprint;
 mod jobs;
 mod load;
 mod memory;
@@ -63,6 +64,7 @@ fn main() {
         growing_set(port, one.0.id());
     }
     memory::run(&chosen, &scratch.path().join("memory"));
+    footprint::run(&chosen, &scratch.path().join("footprint"));
     applications::run(&chosen, &scratch.path().join("applications"));
     jobs::run(&chosen, &scratch.path().join("jobs"));
     overload(&chosen, &scratch.path().join("overload"));

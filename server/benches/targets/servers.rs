@@ -34,6 +34,15 @@ pub(crate) fn peer(program: &str, directory: &Path, promise: &str, port: u16) ->
     Server(server)
 }
 
+/// Starts Kvrocks. By default it would keep its old logs for hours, for replicas.
+pub(crate) fn kvrocks(directory: &Path, port: u16) -> Server {
+    let mut command = Command::new("kvrocks");
+    command.args(["--port", &port.to_string(), "--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0"]);
+    let server = Server(command.arg("--dir").arg(directory).stdout(Stdio::null()).spawn().expect("kvrocks starts"));
+    wait_for(port, "\nloading:0");
+    server
+}
+
 pub(crate) fn program() -> std::ffi::OsString {
     std::env::var_os("BARS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into())
 }
