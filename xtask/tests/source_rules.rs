@@ -73,7 +73,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "execute held reduced release transfer",
             "procedure stream sync verify",
             "keys merge",
-            "cancellation",
+            "cancellation fold",
             "cargo eviction feed field_expiry field_index inspect trim ttl write",
             "references",
             "plain plain_removal retraction scrub_slices",
