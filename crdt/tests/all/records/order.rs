@@ -70,7 +70,7 @@ fn check(seed: u64, kinds: u8, has_node: bool) {
             13 => devices
                 .edit(who, &|root| root.at(&path, |it| it.key("tags").key((letter as u32).to_string()).set(true))),
             14 if !sequences[2].is_empty() => {
-                devices.edit(who, &|root| root.at(&path, |it| it.key("tags").remove(&sequences[2][0].to_string())));
+                devices.edit(who, &|root| root.at(&path, |it| it.key("tags").remove(sequences[2][0].to_string())));
                 expected.remove(&sequences[2][0]);
             }
             _ if has_node => devices.sync_with_node(who),
