@@ -62,6 +62,8 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     group: Option<String>,
     /// The scope of the next edit, undo or redo.
     scope: Option<String>,
+    /// Whether the next edit stays out of the undo history.
+    skips_undo: bool,
     subscribers: Subscribers,
     dropped_bytes: usize,
     /// Set if edits are queued like other records.
@@ -172,6 +174,7 @@ where
             undo,
             group,
             scope: None,
+            skips_undo: false,
             subscribers,
             dropped_bytes,
             deferral,
@@ -225,9 +228,11 @@ where
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
         let (wall_ms, group, scope) = (self.wall_ms(), self.group.take(), self.scope.take());
+        let skips_undo = std::mem::take(&mut self.skips_undo);
         let shown = self.defaults.as_ref().and_then(|defaults| defaults.shown.as_deref());
         let (delta, result) = self.replica.prepare_on(shown, wall_ms, change)?;
         match (self.commit(delta, Source::Edit, wall_ms)?, group) {
+            _ if skips_undo => {}
             (Some(effect), Some(name)) => self.undo.record_in_group(name, scope, wall_ms, effect),
             (Some(effect), None) => self.undo.record(scope, effect),
             (None, _) => {}
@@ -267,6 +272,22 @@ where
     /// ```
     pub fn in_scope(&mut self, name: &str) -> &mut Self {
         self.scope = Some(name.to_owned());
+        self
+    }
+
+    /// Keeps the next edit out of the undo history. Earlier edits can still be undone and redone.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let mut form = Durable::<Map<String, Text>, _>::in_memory();
+    /// form.edit(|form| form.at("title").push("Trip"))?;
+    /// form.without_undo().edit(|form| form.at("log").push("opened"))?;
+    /// form.undo()?;
+    /// assert_eq!([form.get("title").is_some(), form.get("log").is_some()], [false, true]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn without_undo(&mut self) -> &mut Self {
+        self.skips_undo = true;
         self
     }
 

@@ -228,6 +228,14 @@ impl<T: Storage, C: Content> Device<T, C> {
         self
     }
 
+    /// Keeps the next edit out of the undo history, as [`Durable::without_undo`] does.
+    pub fn without_undo(&mut self) -> &mut Self {
+        if let Ok(durable) = self.editable() {
+            durable.without_undo();
+        }
+        self
+    }
+
     /// Like [`Self::edit`], for a change that may fail with an error of the application.
     ///
     /// # Errors

@@ -56,6 +56,9 @@ impl Contents for JsonContents {
             "edit" => {
                 argument[2].as_str().into_iter().for_each(|scope| _ = device.in_scope(scope));
                 argument[1].as_str().into_iter().for_each(|group| _ = device.in_group(group));
+                if argument[3] == false {
+                    device.without_undo();
+                }
                 // A step that fails the whole edit has a message that names the step.
                 let mut refusal = None;
                 let outcome =
