@@ -114,8 +114,10 @@ impl Capabilities {
     pub const HANDOVERS: Self = Self(2_199_023_255_552);
     /// Its application shows, resolves and counts the conflicts of every type.
     pub const CONFLICTS: Self = Self(4_398_046_511_104);
+    /// Issues and applies the contexts of counters whose old tallies are folded.
+    pub const FOLDS: Self = Self(8_796_093_022_208);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::CONFLICTS.with_earlier();
+    pub const OURS: Self = Self::FOLDS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -123,6 +123,8 @@ pub struct Core {
     attempts: Attempts,
     sent_writes: SentWrites,
     handovers: Handovers,
+    /// Whether all nodes have [`Capabilities::FOLDS`](crate::Capabilities::FOLDS).
+    folds_counters: bool,
     /// Counts the memory held by reads that wait for other nodes.
     read_budget: ReadBudget,
     /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
@@ -243,6 +245,7 @@ impl Core {
             attempts: Attempts::default(),
             sent_writes: SentWrites::default(),
             handovers: Handovers::default(),
+            folds_counters: false,
             read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
             refused_hint_count: 0,

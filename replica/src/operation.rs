@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
-use crate::model::carry::Run;
+use crate::model::carry::{Run, carry_in};
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::quorum::Route;
@@ -164,6 +164,13 @@ impl Observed {
         let mut seen = reading::tallies(&cell.live).reset();
         seen.extend(Run::all(&cell.live).iter().filter_map(Run::observed_carry));
         Self { context: cell.live.dots().copied().collect(), seen }
+    }
+
+    /// Returns whether it has seen every write that the cell holds. The fold of a counter is no write.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_current(&self, cell: &CellState) -> bool {
+        cell.live.iter().all(|(dot, entry)| self.context.contains(dot) || carry_in(entry).is_some())
     }
 }
 

@@ -28,6 +28,7 @@ impl Core {
         self.send_patches(common.has(Capabilities::PATCHES));
         self.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
         self.handovers.is_enabled = common.has(Capabilities::HANDOVERS);
+        self.folds_counters = common.has(Capabilities::FOLDS);
         self.set_moves_keys(common.has(Capabilities::LIVE_MOVES));
     }
 }

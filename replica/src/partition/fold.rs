@@ -43,6 +43,8 @@ pub(crate) struct Counters {
     pub(crate) old_before_ms: u64,
     /// Whether a member is unreachable. Resets may then not settle, and no incarnation is closed.
     pub(crate) has_absent_member: bool,
+    /// A node of an earlier release reads a carry, but its contexts would not cancel it.
+    pub(crate) may_fold: bool,
     /// Their keys and cells.
     queue: BTreeSet<(Vec<u8>, CellId)>,
     /// The incarnations that must be closed first.
@@ -52,6 +54,10 @@ pub(crate) struct Counters {
 impl Counters {
     pub(crate) fn has_work(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    pub(super) fn has_queued_string(&self, key: &[u8]) -> bool {
+        self.has_work() && self.queue.contains(&(key.to_vec(), CellId::value()))
     }
 }
 
@@ -85,11 +91,13 @@ impl Partition {
         let is_finished =
             |(dot, entry): &(&Dot, &Entry)| matches!(entry.content, Content::Tally(_)) && self.is_retired(&dot.actor);
         let Some(oldest) = cell.state.live.iter().filter(is_finished).map(|(_, entry)| entry.at).min() else { return };
+        // Events that change nothing use up the first dots, so that the run has room for its carry.
         while self.mint().counter < MIN_FIRST_COUNTER {
             self.change_open(txn, open, cell, None, Context::new(), pending);
         }
         let counters = &mut self.cleanup.counters;
         if oldest.millis() < counters.old_before_ms
+            && counters.may_fold
             && !counters.has_absent_member
             && counters.queue.len() < MAX_QUEUED_FOLDS
         {
@@ -105,6 +113,7 @@ impl Partition {
             if carry_in(entry).is_some_and(|mark| !reading::tallies(live).needs(mark)) {
                 self.index_reset(txn, dot, &Place::Cell(key.to_vec(), cell.id.clone()));
             }
+            // These have no limit: no later write would queue them, and the next round removes them all.
             if self.cleanup.counters.has_absent_member && self.is_spent_reset(live, dot, entry) {
                 self.cleanup.counters.queue.insert((key.to_vec(), cell.id.clone()));
             }
@@ -151,7 +160,7 @@ impl Partition {
         let step = match self.cleanup.counters.has_absent_member {
             true if !spent.is_empty() => Step::Write(None, spent),
             // Expired increments would live on in the carry.
-            false if !has_expired => self.fold(live),
+            false if !has_expired && self.cleanup.counters.may_fold => self.fold(live),
             _ => Step::Nothing,
         };
         match step {

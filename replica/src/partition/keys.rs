@@ -290,9 +290,13 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn watch(&mut self, key: &[u8]) -> Result<(), StoreError> {
-        if self.read(key, &Read::Summary)?.kind.is_some_and(|kind| CellKind::COLLECTIONS.contains(&kind)) {
-            let (digest, key) = (self.digest(key)?, self.locate(key)?);
-            self.partitions.current_mut().caches.watches.add(&key, digest);
+        let is_collection =
+            self.read(key, &Read::Summary)?.kind.is_some_and(|kind| CellKind::COLLECTIONS.contains(&kind));
+        let stored_key = self.locate(key)?;
+        // The digest of a string is an exact version, unless a fold is about to change it.
+        if is_collection || self.partitions.current().cleanup.counters.has_queued_string(&stored_key) {
+            let digest = self.digest(key)?;
+            self.partitions.current_mut().caches.watches.add(&stored_key, digest);
         }
         Ok(())
     }

@@ -11,7 +11,6 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry};
 use crate::message::Change;
-use crate::model::carry::carry_in;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write};
 use crate::partition::Partition;
@@ -243,12 +242,7 @@ impl Partition {
             }
             Write::PutIfCurrent(id, values, observed) => {
                 let cell = self.load_cell(txn, open, id.clone())?;
-                if cell
-                    .state
-                    .live
-                    .iter()
-                    .any(|(dot, entry)| !observed.context.contains(dot) && carry_in(entry).is_none())
-                {
+                if !observed.is_current(&cell.state) {
                     return Err(Failure::NotCurrent);
                 }
                 self.put_observed(txn, open, id, values, observed, pending)?;

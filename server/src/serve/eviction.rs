@@ -35,14 +35,14 @@ const PARTITIONS_AT_ONCE: usize = 32;
 
 /// Evicts until the node is below its limits, or nothing more can be evicted. Returns whether it is below them.
 pub(super) async fn make_room(node: &Arc<Node>, feeds: &mut FeedShrinker) -> bool {
-    let mut has_evicted = true;
-    while has_evicted && node.share_to_evict() > 0.0 && node.may_make_room() {
+    let mut has_made_room = true;
+    while has_made_room && node.share_to_evict() > 0.0 && node.may_make_room() {
         feeds.keep_pace(node).await;
         let may_evict = node.config.eviction() != EvictionPolicy::Noeviction;
-        has_evicted = node.share_to_evict() == 0.0
+        has_made_room = node.share_to_evict() == 0.0
             || (may_evict && evict_round(node).await)
             || feeds.shrink_now(may_evict, node).await;
-        node.memory.is_eviction_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
+        node.memory.is_eviction_stuck.store(!has_made_room && node.is_over_limit(), Ordering::Relaxed);
         node.memory.eviction_done.notify_waiters();
     }
     !node.is_over_limit()

@@ -17,6 +17,7 @@ impl Core {
             after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
         };
         local.cleanup.counters.old_before_ms = turn.now.wall_ms.saturating_sub(self.settings.over_after_ms);
+        local.cleanup.counters.may_fold = self.folds_counters;
         local.cleanup.counters.has_absent_member =
             local.cluster.roster.incarnations.keys().any(|node| !view.alive.contains(node));
         if view.coordinator(partition) == Some(self.me.node) && local.may_expire(turn.now.wall_ms) {

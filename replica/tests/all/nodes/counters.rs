@@ -1,7 +1,7 @@
 //! A counter stays small through restarts and deletes, and still counts exactly.
 
 use crdt::reading;
-use replica::{CellId, CellState, Observed, Operation, Settings, Write};
+use replica::{Capabilities, CellId, CellState, Observed, Operation, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
@@ -68,6 +68,25 @@ fn tallies_of_retired_incarnations_become_one() {
     for at in ALL {
         assert_eq!((values(&nodes, at), cell(&nodes, at).live.len()), (vec!["37".to_owned()], 1));
     }
+}
+
+#[test]
+fn nothing_is_folded_while_a_node_has_an_earlier_release() {
+    let (mut nodes, _) = aged();
+    nodes.core(0).use_capabilities(Capabilities(Capabilities::FOLDS.0 - 1));
+    add(&mut nodes, 0, 10);
+    nodes.pass_time(60);
+    assert_eq!(cell(&nodes, 0).live.len(), 4);
+}
+
+#[test]
+fn context_stays_current_through_a_fold() {
+    let (mut nodes, _) = aged();
+    add(&mut nodes, 0, 10);
+    let observed = Observed::of(&cell(&nodes, 0));
+    nodes.pass_time(60);
+    assert_eq!(cell(&nodes, 0).live.len(), 2);
+    assert!(observed.is_current(&cell(&nodes, 0)));
 }
 
 #[test]

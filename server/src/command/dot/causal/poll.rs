@@ -79,7 +79,7 @@ impl Poll {
         // The context says nothing of the dots in another partition.
         let has_moved = partition != self.probe.partition;
         let context = &self.observed.context;
-        let has_new_dot = |state: &CellState| state.live.dots().any(|dot| has_moved || !context.contains(dot));
+        let has_new_dot = |state: &CellState| (has_moved && !state.live.is_empty()) || !self.observed.is_current(state);
         let target = cell_for_type(self.cell.clone(), &found);
         if found.cell(&target).is_some_and(has_new_dot) {
             return Some(siblings_reply(&found, &node.slots.token_name(self.database, &self.key), &target, node));
