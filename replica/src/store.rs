@@ -16,7 +16,7 @@ use crate::record::{self, PREFIX_REMOVAL};
 use crate::wal::Change;
 
 pub(crate) use table::{DATA_TABLES, Table};
-pub(crate) use tree::{Hint, shared_bytes};
+pub(crate) use tree::{Hint, MAX_SHARING_BYTES, shared_bytes};
 pub(crate) use txn::Txn;
 
 /// An ordered map of byte strings.

@@ -26,7 +26,8 @@ impl Usage {
     pub(super) fn adjust(&mut self, before: Size, after: Size) {
         self.bytes = (self.bytes + after.bytes).saturating_sub(before.bytes);
         self.records = (self.records + after.records).saturating_sub(before.records);
-        self.shared_bytes = (self.shared_bytes + after.shared_bytes).saturating_sub(before.shared_bytes);
+        self.shared_bytes =
+            self.shared_bytes.saturating_add_signed(after.shared_bytes.max(0) - before.shared_bytes.max(0));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::partition::conflict_index::{is_candidate, may_have_siblings};
 use crate::partition::cursor::{CellCursor, Listed, RecordCursor};
 use crate::partition::expiry::{Ttls, field_due_ms};
 use crate::partition::large_value::LargeValue;
-use crate::partition::open::{Digest, Growth, OpenCell, OpenKey, size_of};
+use crate::partition::open::{Digest, Growth, OpenCell, OpenKey, count_if_large, size_of};
 use crate::partition::rank_index::SortKey;
 use crate::record::{self, CellState};
 use crate::store::Txn;
@@ -128,7 +128,7 @@ impl Partition {
         }
         let record_len = spliced.as_ref().map(|(_, len)| *len).or(record.as_ref().map(Vec::len));
         let grown = open.size_delta_bytes + record_len.map_or(0, |len| (path.len() + len) as i64);
-        let mut growth = Growth::new(&path, grown, open.old_cell_count, open.record.cell_count);
+        let mut growth = Growth::new(&path, grown, open.large_cells_delta, open.old_cell_count, open.record.cell_count);
         if open.key == feed::RETRACTIONS {
             self.has_new_retractions = record.is_some();
             growth = Growth::default();
@@ -308,10 +308,12 @@ impl Partition {
             self.cancellations.get_or_insert_default().new_names.push(cell.id.name.clone());
         }
         open.size_delta_bytes -= cell.old_bytes;
+        open.large_cells_delta -= count_if_large(cell.old_bytes);
         match (keep, cell.is_stored) {
             (true, _) => {
                 let record = key::pack_cell(&cell.state, &mut self.actors);
                 open.size_delta_bytes += size_of(&path, &record);
+                open.large_cells_delta += count_if_large(size_of(&path, &record));
                 txn.put(&path, &record);
             }
             (false, true) => txn.remove(&path),

@@ -13,7 +13,7 @@ use crate::id::Cell;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
-use crate::partition::open::{OpenCell, OpenKey, size_of};
+use crate::partition::open::{OpenCell, OpenKey, count_if_large, size_of};
 use crate::record::{self, KeyRecord};
 use crate::store::Txn;
 
@@ -23,6 +23,7 @@ pub(super) struct Recount {
     pub(super) record: KeyRecord,
     /// The total size of the records that were read.
     pub(super) bytes: u64,
+    pub(super) large_cells: i64,
     /// The storage keys of the undecodable records, with their errors.
     pub(super) damaged_cells: Vec<(Vec<u8>, StoreError)>,
 }
@@ -72,6 +73,7 @@ impl Partition {
                 && let Ok(mut open) = self.open(txn, &key)
             {
                 open.size_delta_bytes -= size_of(&path, &stored);
+                open.large_cells_delta -= count_if_large(size_of(&path, &stored));
                 open.record.cell_count = open.record.cell_count.saturating_sub(1);
                 txn.remove(&path);
                 self.close(txn, open);
@@ -94,10 +96,12 @@ impl Partition {
     ) -> Result<Recount, StoreError> {
         let mut actual = KeyRecord::default();
         let mut bytes = 0;
+        let mut large_cells = 0;
         let mut damaged_cells = Vec::new();
         let prefix = record::cells(self.id, key);
         txn.scan_stored(&prefix, &prefix, &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
+            large_cells += count_if_large(size_of(path, record));
             actual.cell_count += 1;
             match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.actors)?))) {
                 Ok((id, cell)) => {
@@ -113,6 +117,6 @@ impl Partition {
             }
             ControlFlow::Continue(())
         })?;
-        Ok(Recount { record: actual, bytes, damaged_cells })
+        Ok(Recount { record: actual, bytes, large_cells, damaged_cells })
     }
 }

@@ -6,7 +6,7 @@ use crate::model::place::CellId;
 use crate::partition::large_value::LargeValue;
 use crate::partition::rank_index::SortKey;
 use crate::record::{CellState, KeyRecord};
-use crate::store::shared_bytes;
+use crate::store::{MAX_SHARING_BYTES, shared_bytes};
 
 /// A key being changed: its record, and its state when opened.
 #[derive(Default)]
@@ -25,6 +25,8 @@ pub(crate) struct OpenKey {
     pub(super) old_digest: u64,
     /// The growth in bytes since it was opened, including its cells.
     pub(super) size_delta_bytes: i64,
+    /// The growth in the number of its [large](count_if_large) cells.
+    pub(super) large_cells_delta: i64,
     /// The number of its cell records when it was opened.
     pub(super) old_cell_count: u64,
     /// Whether its record was unreadable, so that its value is unknown.
@@ -103,6 +105,12 @@ pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
     i64::try_from(path.len() + record.len()).unwrap_or(i64::MAX)
 }
 
+/// Returns 1 for a cell that is too large to share bytes in the table.
+#[inline]
+pub(super) fn count_if_large(size: i64) -> i64 {
+    i64::from(size > MAX_SHARING_BYTES as i64)
+}
+
 /// The change in the size of a key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
@@ -113,14 +121,14 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// Takes the path of the key's record, and its number of cells before and after.
+    /// Takes the path of the key's record, its growth in bytes and in large cells, and its number of cells before and after.
     #[inline]
-    pub(super) fn new(path: &[u8], bytes: i64, old_cells: u64, new_cells: u64) -> Self {
+    pub(super) fn new(path: &[u8], bytes: i64, large_cells: i64, old_cells: u64, new_cells: u64) -> Self {
         let sharing_cells = new_cells.saturating_sub(1) as i64 - old_cells.saturating_sub(1) as i64;
         Self {
             bytes,
             cells: new_cells as i64 - old_cells as i64,
-            shared_bytes: sharing_cells * shared_bytes(path.len()) as i64,
+            shared_bytes: (sharing_cells - large_cells) * shared_bytes(path.len()) as i64,
         }
     }
 }

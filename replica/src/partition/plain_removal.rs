@@ -9,7 +9,7 @@ use crate::model::feed;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::pack::plain::{self, Payload};
 use crate::partition::Partition;
-use crate::partition::open::{OpenKey, size_of};
+use crate::partition::open::{OpenKey, count_if_large, size_of};
 use crate::partition::removed::Identity;
 use crate::record;
 use crate::store::Txn;
@@ -23,6 +23,7 @@ struct PlainCells {
     paths: Vec<u8>,
     all: Vec<PlainCell>,
     stored_bytes: i64,
+    large_cells: i64,
 }
 
 struct PlainCell {
@@ -40,7 +41,12 @@ impl Partition {
         seen: &Context,
         needs_resets: bool,
     ) -> Result<Option<PlainCells>, StoreError> {
-        let mut cells = PlainCells { paths: Vec::with_capacity(16 * 64), all: Vec::with_capacity(16), stored_bytes: 0 };
+        let mut cells = PlainCells {
+            paths: Vec::with_capacity(16 * 64),
+            all: Vec::with_capacity(16),
+            stored_bytes: 0,
+            large_cells: 0,
+        };
         let mut add = |path: &[u8], record: &[u8]| {
             let kind = CellKind::from_code(*path.get(prefix.len())?)?;
             if kind == CellKind::Deadline {
@@ -60,6 +66,7 @@ impl Partition {
             });
             cells.paths.extend_from_slice(path);
             cells.stored_bytes += size_of(path, record);
+            cells.large_cells += count_if_large(size_of(path, record));
             Some(())
         };
         let mut are_plain = true;
@@ -96,6 +103,7 @@ impl Partition {
             txn.remove(path);
         }
         open.size_delta_bytes -= cells.stored_bytes;
+        open.large_cells_delta -= cells.large_cells;
         open.record.live_cells_by_kind = Counts::default();
         open.record.cell_count -= count;
         open.record.digest = open.record.value_digest ^ ttls.old_digest;

@@ -16,7 +16,7 @@ use crate::id::{Actor, Cell, Dot};
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::pack::{key, plain};
 use crate::partition::Partition;
-use crate::partition::open::{OpenCell, OpenKey};
+use crate::partition::open::{OpenCell, OpenKey, count_if_large, size_of};
 use crate::record::{self, CellState};
 use crate::store::Txn;
 
@@ -200,9 +200,11 @@ impl Partition {
     ) -> Result<bool, StoreError> {
         let prefix = record::cells(self.id, &open.key);
         let mut sampled = 0;
+        let mut large_cells = 0;
         let mut bytes = 0;
         txn.scan(&prefix, &prefix, &mut |path, cell| {
             sampled += 1;
+            large_cells += count_if_large(size_of(path, cell));
             bytes += (path.len() + cell.len()) as u64;
             if sampled < SAMPLED_CELLS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -213,6 +215,7 @@ impl Partition {
         };
         txn.remove_prefix(&prefix);
         open.size_delta_bytes -= i64::try_from(bytes * open.record.cell_count / sampled.max(1)).unwrap_or(0);
+        open.large_cells_delta -= large_cells * open.record.cell_count as i64 / sampled.max(1) as i64;
         let record = &mut open.record;
         record.live_cells_by_kind = Counts::default();
         record.cell_count = 0;

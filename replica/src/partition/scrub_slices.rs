@@ -8,7 +8,7 @@ use crate::error::StoreError;
 use crate::model::place::{self, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
-use crate::partition::open::OpenKey;
+use crate::partition::open::{OpenKey, count_if_large, size_of};
 use crate::partition::removal::CellSummary;
 use crate::record::{self, KeyRecord};
 use crate::store::Txn;
@@ -21,6 +21,7 @@ pub(super) struct KeyScrub {
     pub(super) next_path: Option<Vec<u8>>,
     counted: KeyRecord,
     pub(super) bytes: u64,
+    pub(super) large_cells: i64,
     pub(super) is_damaged: bool,
     /// Whether the key was written since the first slice, so that the counts are of no single state.
     pub(super) has_changed: bool,
@@ -72,6 +73,7 @@ impl Partition {
                 return ControlFlow::Break(());
             };
             scrub.bytes += (path.len() + record.len()) as u64;
+            scrub.large_cells += count_if_large(size_of(path, record));
             counted.cell_count += 1;
             if let Some(count) = counted.live_cells_by_kind.of_mut(id.kind) {
                 *count += u64::from(reading::is_present(&cell.live));

@@ -102,7 +102,8 @@ pub(crate) struct Size {
     pub(crate) bytes: u64,
     /// The number of member, field, element and TTL records. [`Partition::size`] adds those of the keys.
     pub(crate) records: u64,
-    pub(crate) shared_bytes: u64,
+    /// It is below zero if nearly all cells are large.
+    pub(crate) shared_bytes: i64,
 }
 
 impl Size {
@@ -110,7 +111,7 @@ impl Size {
     fn grow(&mut self, growth: Growth) {
         self.bytes = self.bytes.saturating_add_signed(growth.bytes);
         self.records = self.records.saturating_add_signed(growth.cells);
-        self.shared_bytes = self.shared_bytes.saturating_add_signed(growth.shared_bytes);
+        self.shared_bytes += growth.shared_bytes;
     }
 }
 

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use buffer::Comparer;
-pub(crate) use buffer::shared_bytes;
 pub(super) use buffer::{Joiner, Path, PathBuf};
+pub(crate) use buffer::{MAX_SHARING_BYTES, shared_bytes};
 pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
 pub(super) use value::{Scratch, Value};
 

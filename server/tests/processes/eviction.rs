@@ -91,3 +91,18 @@ fn with_a_node_down_a_cache_evicts_expired_keys_and_counters() {
     }
     assert_eq!(fill(&mut client, "fresh", 100, ""), None);
 }
+
+#[test]
+fn used_memory_counts_the_key_of_each_field_only_if_the_field_is_large() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    let key = "k".repeat(150);
+    for (value_bytes, least, most) in [(8, 40, 150), (400, 840, 1_000), (8, 40, 150)] {
+        let fields: String = (0..100).map(|at| format!(" f{at} {}", "v".repeat(value_bytes))).collect();
+        client.run(&format!("HSET {key}{fields}"));
+        client.until("INFO memory", |info| {
+            let used = info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")).unwrap();
+            (least..most).contains(&(used.trim().parse::<u64>().unwrap() / 100))
+        });
+    }
+}

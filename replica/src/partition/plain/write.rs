@@ -23,7 +23,7 @@ use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
 use crate::partition::large_value::LargeValue;
-use crate::partition::open::{Growth, size_of};
+use crate::partition::open::{Growth, count_if_large, size_of};
 use crate::partition::pending::PendingWrite;
 use crate::partition::plain::{PlainKey, Stored};
 use crate::partition::rank_index::SortKey;
@@ -62,6 +62,7 @@ pub(in crate::partition) struct PlainWrite<'w, 's> {
     before: OldKey,
     /// The growth of its cells' records.
     grown_bytes: i64,
+    large_cells_delta: i64,
     /// Whether it has stored cells since the key's record.
     is_unsaved: bool,
 }
@@ -111,7 +112,17 @@ impl<'w, 's> PlainWrite<'w, 's> {
             return Ok(None);
         }
         let before = OldKey::of(open);
-        Ok(Some(Self { partition, txn, open, key, pending, before, grown_bytes: 0, is_unsaved: false }))
+        Ok(Some(Self {
+            partition,
+            txn,
+            open,
+            key,
+            pending,
+            before,
+            grown_bytes: 0,
+            large_cells_delta: 0,
+            is_unsaved: false,
+        }))
     }
 
     /// Executes as much of a write as is plain. Returns the result of that, and the rest.
@@ -243,6 +254,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.txn.edit_at(path, stored, old.record.hint);
         let bytes = if new.is_some() { size_of(path, record) } else { 0 };
         self.grown_bytes += bytes - old.record.bytes;
+        self.large_cells_delta += count_if_large(bytes) - count_if_large(old.record.bytes);
         Stored { bytes, ..old.record }
     }
 
@@ -283,8 +295,13 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let old_digest = before.digest ^ dot_digest((CellKind::Value, b""), [old_value.as_ref(), None]);
         let new_dot = value.map(|single| &single.dot);
         let new_digest = open.head.digest ^ dot_digest((CellKind::Value, b""), [new_dot, None]);
-        let growth =
-            Growth::new(path, self.grown_bytes + bytes - open.record.bytes, before.cell_count, open.head.cell_count);
+        let growth = Growth::new(
+            path,
+            self.grown_bytes + bytes - open.record.bytes,
+            self.large_cells_delta,
+            before.cell_count,
+            open.head.cell_count,
+        );
         let change = KeyChange {
             key: (key, open.hash),
             path,
@@ -309,6 +326,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         open.record.bytes = bytes;
         self.before = OldKey::of(open);
         self.grown_bytes = 0;
+        self.large_cells_delta = 0;
         self.is_unsaved = false;
     }
 

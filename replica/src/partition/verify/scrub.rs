@@ -135,8 +135,8 @@ impl Partition {
         report: &mut ScrubReport,
     ) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
-        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, (&path, stored.as_deref()), &key, report)?;
-        self.count_scrubbed((path, &key), digest, is_present, (bytes, cells));
+        let (digest, is_present, size) = self.scrub_key(txn, (&path, stored.as_deref()), &key, report)?;
+        self.count_scrubbed((path, &key), digest, is_present, size);
         Ok(())
     }
 
@@ -165,15 +165,16 @@ impl Partition {
         } else {
             let cells = open.record.cell_count;
             let bytes = (path.len() + stored.len()) as u64 + scrub.bytes_of(cells);
-            self.count_scrubbed((path, &open.key), open.record.digest, open.record.is_present(), (bytes, cells));
+            let size = Growth::new(&path, bytes as i64, scrub.large_cells, 0, cells);
+            self.count_scrubbed((path, &open.key), open.record.digest, open.record.is_present(), size);
         }
         Ok(())
     }
 
-    fn count_scrubbed(&mut self, (path, key): (Vec<u8>, &[u8]), digest: u64, is_present: bool, size: (u64, u64)) {
-        let (bytes, cells) = if key == feed::RETRACTIONS { (0, 0) } else { size };
+    fn count_scrubbed(&mut self, (path, key): (Vec<u8>, &[u8]), digest: u64, is_present: bool, size: Growth) {
+        let size = if key == feed::RETRACTIONS { Growth::default() } else { size };
         if let Some(pass) = &mut self.checksums.scrub {
-            pass.size.grow(Growth::new(&path, bytes as i64, 0, cells));
+            pass.size.grow(size);
             pass.keys_by_namespace.update(Namespace::split(key).0, (false, is_present));
             pass.tree.replace(key, 0, digest);
             pass.live_keys += u64::from(is_present);
@@ -208,15 +209,14 @@ impl Partition {
         }
     }
 
-    /// Reads a key and all its cells, and corrects its record. Returns its digest, whether it is present, and its bytes
-    /// and cells.
+    /// Reads a key and all its cells, and corrects its record. Returns its digest, whether it is present, and its size.
     fn scrub_key(
         &mut self,
         txn: &mut Txn<'_>,
         (path, stored): (&[u8], Option<&[u8]>),
         key: &[u8],
         report: &mut ScrubReport,
-    ) -> Result<(u64, bool, (u64, u64)), StoreError> {
+    ) -> Result<(u64, bool, Growth), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
         // Leave an undecodable record in place until it is rewritten, so that it is not mistaken for a removal.
         let mut bytes = stored.map_or(0, |record| (path.len() + record.len()) as u64);
@@ -225,13 +225,13 @@ impl Partition {
             Err(why) => {
                 report.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
                 self.damage.unreadable_paths.insert(path.to_vec());
-                return Ok((0, true, (0, 0)));
+                return Ok((0, true, Growth::default()));
             }
         };
         let mut summary = self.checksums.cell_summary.clone();
         summary.add(open.key_hash, &open.record.value.live, &self.meta.clock);
         self.index_scrubbed_key(key, &open.record);
-        let Recount { record: actual, bytes: of_cells, damaged_cells } =
+        let Recount { record: actual, bytes: of_cells, large_cells, damaged_cells } =
             self.recount_with(txn, key, |live| summary.add(open.key_hash, live, &self.meta.clock))?;
         self.checksums.cell_summary = summary;
         report.scanned_bytes += KEY_COST_BYTES + key::size_of(&open.record.value) + of_cells as usize;
@@ -263,6 +263,6 @@ impl Partition {
         if decodes && counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
-        Ok((digest, is_present, (bytes, cell_count)))
+        Ok((digest, is_present, Growth::new(path, bytes as i64, large_cells, 0, cell_count)))
     }
 }

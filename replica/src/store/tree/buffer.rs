@@ -25,13 +25,15 @@ pub(super) const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 1 << VALU
 /// A shorter stem is not worth the second cache line that a comparison reads. Paths of different keys seldom share as much.
 const MIN_STEM_BYTES: usize = if cfg!(test) { 4 } else { 8 };
 
-/// Estimates the bytes that a cell shares with its base, given the length of its key's path.
+/// A cell of at most this size, with its path, shares its stem for certain.
+pub(crate) const MAX_SHARING_BYTES: usize = u8::MAX as usize;
+
+/// Estimates the bytes that a small cell shares with its base, given the length of its key's path.
+///
+/// Each leaf needs a base of its own. Diffs do not count, since an overwritten value has none.
 #[inline]
 pub(crate) fn shared_bytes(key_path_len: usize) -> usize {
-    /// The cells of a longer key may not fit a buffer.
-    const MAX_PATH_LEN: usize = 192;
-    const OF_VALUE: usize = 6;
-    if key_path_len <= MAX_PATH_LEN { key_path_len + OF_VALUE } else { 0 }
+    if key_path_len <= MAX_SHARING_BYTES { key_path_len - key_path_len / 16 } else { 0 }
 }
 
 /// A path in one piece.
