@@ -162,7 +162,7 @@ impl Partition {
         }
         if has_due_fields
             && expired == Expired::Nothing
-            && matches!(read, Read::Cells(_) | Read::Summary | Read::After { .. } | Read::Before { .. })
+            && matches!(read, Read::Cells(_) | Read::Summary | Read::Call(_) | Read::After { .. } | Read::Before { .. })
         {
             let hidden = self.expired_fields(txn, &open, now_ms)?;
             open.record
