@@ -168,6 +168,8 @@ pub struct Cluster {
     /// The node that the last request went to in the end.
     coordinator: usize,
     batches: Vec<Batch>,
+    /// The resets of counters so far. Nodes may remove them unasked, which must change no value.
+    resets: replica::Context,
 }
 
 impl Cluster {
@@ -227,6 +229,7 @@ impl Cluster {
             last_page: None,
             coordinator: 0,
             batches,
+            resets: replica::Context::new(),
         };
         cluster.set_policy("allkeys-lru");
         cluster.split(&[]);
@@ -478,6 +481,14 @@ impl Cluster {
         {
             let is_sweep =
                 matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
+            for change in changes.iter().filter(|change| is_reset(change)) {
+                self.resets.insert(change.dot);
+            }
+            let removes_resets =
+                |it: &Change| it.entry.is_none() && !it.seen.is_empty() && self.resets.covers(&it.seen);
+            if is_sweep && changes.iter().all(removes_resets) {
+                return;
+            }
             let (wall_ms, now_ms) = (self.wall_ms(node), self.now_ms);
             self.batches.push(Batch { node, wall_ms, now_ms, changes, is_sweep });
         }
@@ -618,6 +629,14 @@ fn is_replication(message: &Message) -> bool {
 
 fn is_retraction(change: &Change) -> bool {
     change.place.key().is_some_and(|key| key.ends_with(b"\xff\0removed"))
+}
+
+fn is_reset(change: &Change) -> bool {
+    let has_no_label = |entry| crdt::rules::Label::all(&change.dot, entry).next().is_none();
+    change
+        .entry
+        .as_ref()
+        .is_some_and(|entry| matches!(entry.content, crdt::Content::Reset { .. }) && has_no_label(entry))
 }
 
 pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {

@@ -121,12 +121,16 @@ fn fixture(name: &str, size: usize) -> (Vec<String>, &'static str, &'static str)
     (fill.split("; ").map(str::to_owned).collect(), probe, write)
 }
 
+fn add_shared_data(nodes: &mut Nodes) {
+    nodes.run("SADD few m1 m2 m3");
+    nodes.run("FUNCTION LOAD REPLACE #!lua\u{a0}name=l\nredis.register_function{function_name='f',callback=function(k)return(redis.call('LLEN',k[1]))end,flags={'no-writes'}}");
+}
+
 /// Returns the costs of the rows of one fixture.
 fn measure(rows: &[Row], size: usize, setting: Setting) -> Vec<Costs> {
     let mut nodes = Nodes::new(if setting == Setting::BusyCluster { 3 } else { 1 });
     let (fill, probe, write) = fixture(rows[0].fixture, size);
-    nodes.run("SADD few m1 m2 m3");
-    nodes.run("FUNCTION LOAD REPLACE #!lua\u{a0}name=l\nredis.register_function{function_name='f',callback=function(k)return(redis.call('LLEN',k[1]))end,flags={'no-writes'}}");
+    add_shared_data(&mut nodes);
     let mut measure_once = |row: &Row, through: usize| {
         nodes.run("DEL d");
         if !matches!(nodes.run(probe), Reply::Integer(left) if left as usize + 4 >= size) {

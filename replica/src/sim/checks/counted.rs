@@ -41,16 +41,36 @@ impl Oracle {
         runs.iter()
             .map(|((actor, run), totals)| {
                 let first = Dot { actor: *actor, counter: *run };
-                let seen = |counter: &u64| {
-                    let dot = Dot { actor: *actor, counter: *counter };
-                    let removes = |reset: &Change| reset.seen.contains(&dot) && !self.is_trim(reset);
-                    resets.iter().any(|reset| removes(reset) || reset_upto(reset, &first) >= Some(*counter))
-                };
+                let seen = |counter: &u64| self.is_reset(&first, *counter, &resets, known);
                 let undone = totals.iter().filter(|(counter, _)| seen(counter)).map(|(_, total)| *total).next_back();
                 let total = totals.last().map_or(Decimal::default(), |(_, total)| *total);
                 total.checked_sub(undone.unwrap_or_default()).unwrap_or_default()
             })
             .fold(Decimal::default(), |sum, of_run| sum.checked_add(of_run).unwrap_or_default())
+    }
+
+    /// Returns whether a reset has seen an increment of a run. After a fold, resets name only the run that carries it.
+    fn is_reset(&self, run: &Dot, counter: u64, resets: &[&Change], known: &Context) -> bool {
+        let dot = Dot { counter, ..*run };
+        let removals = self.events.values().filter(|event| event.seen.contains(&dot) && known.contains(&event.dot));
+        let mut successors = removals.clone().filter_map(|event| event.entry.as_ref());
+        let is_continued = successors.any(|it| matches!(it.content, Content::Tally(_)) || carry_in(it).is_some());
+        let removes = |reset: &Change| reset.seen.contains(&dot) && !(is_continued && self.is_trim(reset));
+        if resets.iter().any(|reset| removes(reset) || reset_upto(reset, run) >= Some(counter)) {
+            return true;
+        }
+        let mut carriers = removals.filter_map(|event| Some(carry_in(event.entry.as_ref()?)?.run));
+        carriers.any(|carrier| {
+            let is_its_tally = |event: &&Change| match &event.entry {
+                Some(Entry { content: Content::Tally(tally), .. }) => {
+                    Dot { counter: tally.run, ..event.dot } == carrier
+                }
+                _ => false,
+            };
+            let mut tallies = self.events.values().filter(is_its_tally);
+            resets.iter().any(|reset| reset_upto(reset, &carrier) >= Some(carrier.counter - 1))
+                || tallies.any(|tally| self.is_reset(&carrier, tally.dot.counter, resets, known))
+        })
     }
 
     /// Returns whether an event is a trim, which follows an empty event that it has not seen. The cells that it keeps

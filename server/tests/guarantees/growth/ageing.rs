@@ -1,16 +1,19 @@
 //! Repeats every write of `rows.txt` on three nodes. With the same live data, it must cost as much later as at first.
 
+use std::sync::LazyLock;
+
 use server::command;
 use server::resp::Reply;
 
 use super::meter::{Cost, Costs};
 use super::nodes::Nodes;
-use super::{Row, fixture, rows};
+use super::{Row, add_shared_data, fixture, rows};
 
 const SIZE: usize = 10;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// A life has this many periods. The last quarter is compared with the first.
 const PERIODS: usize = 36;
+static CYCLES_PER_PERIOD: LazyLock<usize> = LazyLock::new(|| (seeds::range(2_000).count() / PERIODS).max(3));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Life {
@@ -95,10 +98,13 @@ impl Subject<'_> {
     }
 
     fn live_through(&mut self, life: Life, period: usize) -> Figures {
-        let mut cycles = (seeds::range(2_000).count() / PERIODS).max(3);
+        let mut cycles = *CYCLES_PER_PERIOD;
         if life == Life::Restarts {
             self.nodes.stop(period % 3);
-            self.run_cycle();
+            // A node sums its inexact amounts after 16. The second owner must get there in the first quarter.
+            for _ in 0..if self.cycle == Cycle::Repeat { 6 } else { 1 } {
+                self.run_cycle();
+            }
             self.nodes.resume();
             self.nodes.advance_wall_clock(DAY_MS);
             self.nodes.tick(10);
@@ -125,7 +131,7 @@ impl Subject<'_> {
 fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     let fill = if row.fixture == "sketch" { vec!["PFADD k m1".to_owned()] } else { fixture(row.fixture, SIZE).0 };
     let mut subject = Subject { row, cycle, fill, nodes: Nodes::new(3), count: 0 };
-    subject.nodes.run("SADD few m1 m2 m3");
+    add_shared_data(&mut subject.nodes);
     if life == Life::NodeDown {
         subject.nodes.stop(2);
     }
