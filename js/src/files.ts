@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import { mkdir, open, readFile, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 
+import { inUse, lockDirectory } from "./lock.js";
 import { type Log, type Storage, inTurn } from "./storage.js";
 
 /** The functions that release the open logs, by their directories. */
@@ -27,28 +28,9 @@ async function writeDurably(path: string, flags: string, bytes: Uint8Array | str
   }
 }
 
-function isRunning(pid: number): boolean {
-  try {
-    return process.kill(pid, 0);
-  } catch (error) {
-    return isCode(error, "EPERM");
-  }
-}
-
-/** Each process leaves a file with its id, and then looks for those of others. So two never both hold the lock. */
 function lock(directory: string): string {
-  const refuse = (pid: number): Error => new Error(`${directory} is in use by process ${pid}`);
-  if (held.has(directory)) throw refuse(process.pid);
-  const own = join(directory, `lock-${process.pid}`);
-  fs.writeFileSync(own, "");
-  for (const name of fs.readdirSync(directory)) {
-    const pid = Number(/^lock-(\d+)$/.exec(name)?.[1] ?? process.pid);
-    if (pid === process.pid) continue;
-    const isHeld = isRunning(pid);
-    fs.rmSync(isHeld ? own : join(directory, name), { force: true });
-    if (isHeld) throw refuse(pid);
-  }
-  return own;
+  if (held.has(directory)) throw inUse(directory, process.pid);
+  return lockDirectory(directory);
 }
 
 /** Identifies a file and its last change, which no copy or restored backup reproduces. */

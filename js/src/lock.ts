@@ -1,0 +1,59 @@
+/** Locks a directory against other processes of this machine. */
+
+import * as fs from "node:fs";
+import { join } from "node:path";
+
+/** The index of `starttime` in `/proc/PID/stat`, among the fields after the name. */
+const START_FIELD = 19;
+
+function readOrNothing(path: string): string | undefined {
+  try {
+    return fs.readFileSync(path, "utf8");
+  } catch {
+    return undefined;
+  }
+}
+
+/** On Linux, returns a text that starts with the id of a process in `/proc`, and that no later process or thread with that id has. */
+function identityOf(pid: number | "self"): string | undefined {
+  const stat = readOrNothing(`/proc/${pid}/stat`);
+  if (stat === undefined) return undefined;
+  const start = stat.slice(stat.lastIndexOf(") ") + 2).split(" ")[START_FIELD];
+  return `${parseInt(stat)} ${start} ${readOrNothing("/proc/sys/kernel/random/boot_id")}`;
+}
+
+/** Ids are soon used again, above all in a container. Other systems and earlier releases leave the identity empty. */
+function isRunning(pid: number, identity: string | undefined): boolean {
+  if (identity && identityOf(parseInt(identity)) === identity) return true;
+  try {
+    process.kill(pid, 0);
+  } catch (error) {
+    // `/proc` may hide the processes of other users.
+    return (error as NodeJS.ErrnoException).code === "EPERM" && !(identity && identityOf(pid));
+  }
+  const isOwnThread = fs.existsSync(`/proc/self/task/${pid}`);
+  return !identity && !isOwnThread;
+}
+
+export function inUse(directory: string, pid: number): Error {
+  return new Error(`${directory} is in use by process ${pid}`);
+}
+
+/**
+ * Returns the file whose removal releases the lock.
+ *
+ * Each process leaves a file with its id, and then looks for those of others. So two never both hold the lock.
+ */
+export function lockDirectory(directory: string): string {
+  const own = join(directory, `lock-${process.pid}`);
+  fs.writeFileSync(own, identityOf("self") ?? "");
+  for (const name of fs.readdirSync(directory)) {
+    const pid = Number(/^lock-(\d+)$/.exec(name)?.[1] ?? process.pid);
+    if (pid === process.pid) continue;
+    const other = join(directory, name);
+    const isHeld = isRunning(pid, readOrNothing(other));
+    fs.rmSync(isHeld ? own : other, { force: true });
+    if (isHeld) throw inUse(directory, pid);
+  }
+  return own;
+}
