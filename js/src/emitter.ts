@@ -11,6 +11,24 @@ export class Emitter<Events> {
     return () => void all.delete(listener);
   }
 
+  /** Adds a listener for the next event only, and returns the function that removes it. */
+  once<Name extends keyof Events>(name: Name, listener: (event: Events[Name]) => void): () => void {
+    const stop = this.on(name, (event) => {
+      stop();
+      listener(event);
+    });
+    return stop;
+  }
+
+  off<Name extends keyof Events>(name: Name, listener: (event: Events[Name]) => void): void {
+    this.#listeners[name]?.delete(listener);
+  }
+
+  /** @internal Vue wraps only objects with a built-in tag in a proxy, through which private fields could not be read. */
+  get [Symbol.toStringTag](): string {
+    return "Dotted";
+  }
+
   protected emit<Name extends keyof Events>(name: Name, event: Events[Name]): void {
     const all = this.#listeners[name];
     if (!all?.size) return;

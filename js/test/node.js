@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHmac } from "node:crypto";
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -273,4 +273,24 @@ test("initial values lose against edits, and count once", async () => {
   await laptop.synced();
   const phone = await start();
   assert.deepEqual([phone.value, phone.conflicts()], [{ title: "My trip", columns: ["todo", "done"] }, []]);
+});
+
+test("the lock of an ended process holds nobody up when its id is in use again", { skip: process.platform !== "linux" }, async () => {
+  const path = join(root, "reused");
+  const log = await inDirectory(path).open("key");
+  const folder = join(path, readdirSync(path)[0]);
+  const identity = readFileSync(join(folder, `lock-${process.pid}`), "utf8");
+  await log.close();
+  writeFileSync(join(folder, `lock-${process.ppid}`), identity.replace(/^\d+/, process.ppid));
+  // Earlier releases left the file empty.
+  writeFileSync(join(folder, `lock-${readdirSync("/proc/self/task").find((id) => id !== String(process.pid))}`), "");
+  await (await inDirectory(path).open("key")).close();
+  writeFileSync(join(folder, `lock-${process.ppid}`), "");
+  await assert.rejects(inDirectory(path).open("key"), /is in use by process/);
+});
+
+test("the import succeeds without the module, and a use of it fails", async () => {
+  const copy = join(root, "bundled");
+  for (const name of ["dist", "package.json", "node_modules/ws"]) cpSync(name, join(copy, name), { recursive: true, filter: (path) => !path.endsWith(".wasm") });
+  await assert.rejects((await import(join(copy, "dist/node.js"))).init(), /dotted\.wasm/);
 });

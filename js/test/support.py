@@ -10,6 +10,7 @@ import pathlib
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -19,6 +20,8 @@ from playwright.sync_api import expect
 
 TIMEOUT_MS = 60_000
 PAGE_NUMBERS = itertools.count()
+# The date pins all that a test installs.
+NPM_SETTINGS = {"npm_config_before": "2026-12-31", "npm_config_audit": "false", "npm_config_fund": "false", "npm_config_loglevel": "error"}
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -41,6 +44,19 @@ def serve_package():
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Package, directory="dist"))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return f"http://127.0.0.1:{server.server_port}/"
+
+
+def free_ports(count):
+    with contextlib.ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+def wait_for_port(port):
+    for _ in range(TIMEOUT_MS // 100):
+        with contextlib.suppress(OSError), socket.create_connection(("localhost", port)):
+            return
+        time.sleep(0.1)
+    raise TimeoutError(f"nothing listens on port {port}")
 
 
 def launch(playwright):
