@@ -59,6 +59,8 @@ export interface EditOptions {
   group?: string;
   /** The name by which `undo` and `redo` can be limited to some edits, such as those of one field. */
   scope?: string;
+  /** `false` keeps the edit out of the undo history. */
+  undo?: boolean;
   /** Any value. The edit's changes carry it, so that a view can skip its own. */
   origin?: unknown;
 }
@@ -286,10 +288,12 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    */
   edit(change: (draft: Draft<T>) => void, options?: EditOptions): Promise<void> {
     const [group, scope, isReverted] = [options?.group, options?.scope, this.#isStale];
+    const canUndo = options?.undo !== false;
     const edit = (): Response<unknown> => {
       const steps = record(change, isReverted);
-      const names = group === undefined && scope === undefined ? "" : `,${stringify(group ?? null)},${stringify(scope ?? null)}`;
-      return this.#call("edit", `[${steps}${names}]`);
+      const isPlain = group === undefined && scope === undefined && canUndo;
+      const rest = isPlain ? "" : `,${stringify(group ?? null)},${stringify(scope ?? null)},${canUndo}`;
+      return this.#call("edit", `[${steps}${rest}]`);
     };
     return this.#atOnce(edit, options?.origin);
   }

@@ -1,0 +1,110 @@
+/** The stored form of a `Y.Doc`: an object whose members are updates in Base64, under random names. No two devices write one member. */
+
+import * as Y from "yjs";
+
+/** With this many members, the next write merges some of them. */
+const MAX_MEMBERS = 32;
+/** `String.fromCharCode` takes its bytes on the stack. */
+const CHUNK_BYTES = 8_192;
+
+export function toBase64(bytes: Uint8Array): string {
+  let text = "";
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) text += String.fromCharCode(...bytes.subarray(at, at + CHUNK_BYTES));
+  return btoa(text);
+}
+
+export function fromBase64(text: string): Uint8Array {
+  const characters = atob(text);
+  return new Uint8Array(characters.length).map((_, at) => characters.charCodeAt(at));
+}
+
+export function newName(): string {
+  return toBase64(crypto.getRandomValues(new Uint8Array(9)));
+}
+
+/** Returns the members of a stored value, which may be missing. */
+export function membersOf(stored: unknown): [name: string, value: unknown][] {
+  if (stored === undefined || stored === null) return [];
+  if (typeof stored !== "object" || Array.isArray(stored)) throw new TypeError("the place of a Y.Doc must hold an object or nothing");
+  return Object.entries(stored);
+}
+
+export function decodeMember(name: string, value: unknown): Uint8Array {
+  try {
+    if (typeof value !== "string") throw new TypeError("it is not a string");
+    const update = fromBase64(value);
+    // Yjs would apply the start of a damaged update.
+    Y.decodeUpdate(update);
+    return update;
+  } catch (cause) {
+    throw new TypeError(`the member ${JSON.stringify(name)} is not a Yjs update`, { cause });
+  }
+}
+
+/**
+ * Returns the names of the members that the next write should merge.
+ *
+ * A member is taken once the smaller ones add up to a quarter of its size. So a large one is seldom written again, and the others stay small beside it.
+ */
+export function namesToFold(members: ReadonlyMap<string, Uint8Array>): string[] {
+  if (members.size < MAX_MEMBERS) return [];
+  const bySize = [...members].sort(([, one], [, other]) => one.length - other.length);
+  let count = 0;
+  let smallerBytes = 0;
+  for (const [index, [, update]] of bySize.entries()) {
+    if (update.length <= 4 * smallerBytes) count = index + 1;
+    smallerBytes += update.length;
+  }
+  return bySize.slice(0, count).map(([name]) => name);
+}
+
+/** Joins the adjacent characters of a whole document's update, and with `gc` drops deleted content. What cannot be applied yet stays. */
+export function compact(update: Uint8Array, { gc, gcFilter }: Y.Doc): Uint8Array {
+  const scratch = new Y.Doc({ gc, gcFilter });
+  Y.applyUpdate(scratch, update);
+  return Y.encodeStateAsUpdate(scratch);
+}
+
+interface Range {
+  start: number;
+  end: number;
+}
+
+/** Returns the clocks that updates insert and delete: for each client and each of the two, ranges that are sorted and do not touch. */
+function rangesOf(updates: Uint8Array[]): Map<string, Range[]> {
+  const all = new Map<string, Range[]>();
+  const add = (name: string, start: number, length: number): void => {
+    const ranges = all.get(name) ?? [];
+    ranges.push({ start, end: start + length });
+    all.set(name, ranges);
+  };
+  for (const { structs, ds } of updates.map((update) => Y.decodeUpdate(update))) {
+    for (const { id, length } of structs.filter((struct) => !(struct instanceof Y.Skip))) add(`inserted ${id.client}`, id.clock, length);
+    for (const [client, deletions] of ds.clients) deletions.forEach(({ clock, len }) => add(`deleted ${client}`, clock, len));
+  }
+  return new Map([...all].map(([name, ranges]) => [name, joined(ranges)]));
+}
+
+function joined(ranges: Range[]): Range[] {
+  const result: Range[] = [];
+  for (const range of ranges.sort((one, other) => one.start - other.start)) {
+    const last = result.at(-1);
+    if (last && range.start <= last.end) last.end = Math.max(last.end, range.end);
+    else result.push(range);
+  }
+  return result;
+}
+
+/** Returns whether some updates hold all that the others do. */
+export function covers(updates: Uint8Array[], others: Uint8Array[]): boolean {
+  const held = rangesOf(updates);
+  for (const [name, needed] of rangesOf(others)) {
+    const ranges = held.get(name) ?? [];
+    let at = 0;
+    for (const { start, end } of needed) {
+      while (at < ranges.length && ranges[at]!.end < end) at += 1;
+      if (at === ranges.length || ranges[at]!.start > start) return false;
+    }
+  }
+  return true;
+}

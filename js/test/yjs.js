@@ -1,0 +1,162 @@
+// The Yjs provider, on three nodes at DOTTED_NODES. The last test kills the first of them.
+
+import assert from "node:assert/strict";
+import { afterEach, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { Client, inMemory } from "dotted-client";
+import { DottedProvider, readYDoc } from "dotted-client/yjs";
+import * as Y from "yjs";
+
+const nodes = process.env.DOTTED_NODES.split(" ");
+const devices = [];
+afterEach(() => Promise.all(devices.splice(0).map((device) => device.close())));
+const random = (count) => crypto.getRandomValues(new Uint32Array(1))[0] % count;
+
+async function command(node, ...words) {
+  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words) };
+  return (await (await fetch(nodes[node].replace("ws", "http").replace("sync", "command"), request)).json()).reply;
+}
+
+async function until(holds) {
+  for (let tries = 0; !(await holds()); tries += 1) {
+    assert.ok(tries < 3000, String(holds));
+    await setTimeout(20);
+  }
+}
+
+const columnOf = (board) => ["todo", "done"].find((column) => board[column].some(({ id }) => id === "card"));
+const bodyOf = (board) => board[columnOf(board)].find(({ id }) => id === "card").body;
+const textOf = (board) => readYDoc(bodyOf(board)).getText().toString();
+
+async function open(key, { storage = inMemory(), online = true, doc = new Y.Doc() } = {}) {
+  const client = await Client.open({ nodes, storage, online });
+  const board = await client.document(key);
+  await until(() => board.value);
+  const errors = [];
+  const provider = new DottedProvider(board, [columnOf(board.value), { id: "card" }, "body"], doc, { onError: (error) => errors.push(error) });
+  const close = async () => {
+    doc.destroy();
+    await client.close();
+  };
+  devices.push({ client, board, provider, storage, errors, text: doc.getText(), close });
+  return devices.at(-1);
+}
+
+async function start(key, count, options) {
+  await command(2, "JSON.SET", key, "$", JSON.stringify({ todo: [{ id: "other" }, { id: "card" }], done: [] }));
+  const started = [];
+  while (started.length < count) started.push(await open(key, options));
+  return started;
+}
+
+function move(board) {
+  const from = columnOf(board.value);
+  return board.edit((draft) => draft.moveTo([from, { id: "card" }], [from === "todo" ? "done" : "todo", 0]));
+}
+
+test("earlier content is stored, and typing stays out of the document's undo", async () => {
+  const doc = new Y.Doc();
+  doc.getText().insert(0, "one");
+  const [{ board, text }] = await start("undo", 1, { doc });
+  await move(board);
+  text.insert(3, " two");
+  assert.deepEqual([await board.undo(), await board.undo(), columnOf(board.value)], [true, false, "todo"]);
+  text.insert(7, " three");
+  await board.redo();
+  assert.deepEqual([columnOf(board.value), textOf(board.value)], ["done", "one two three"]);
+  await board.synced();
+  assert.equal((await open("undo")).board.unsent, 0, "opening writes nothing");
+});
+
+test("status and awareness follow the connection", async () => {
+  const [ann, bob] = await start("awareness", 2);
+  const names = () => [...bob.provider.awareness.getStates().values()].flatMap(({ name }) => name ?? []).join();
+  ann.provider.awareness.setLocalStateField("name", "ann");
+  await until(() => names() === "ann" && ann.provider.synced);
+  const events = [];
+  ann.provider.on("status", ({ status }) => events.push(status));
+  ann.provider.once("synced", (isSynced) => events.push(isSynced));
+  ann.client.setOnline(false);
+  await until(() => names() === "");
+  ann.client.setOnline(true);
+  await until(() => names() === "ann" && ann.provider.synced);
+  assert.deepEqual(events, ["disconnected", false, "connected"]);
+  ann.provider.disconnect();
+  ann.text.insert(0, "meanwhile");
+  await until(() => names() === "");
+  ann.provider.connect();
+  await until(() => bob.text.toString() === "meanwhile");
+});
+
+test("a text is stored whole after a failed write, a cleared place and a restored record", async () => {
+  const storage = inMemory();
+  let isFull = false;
+  const openLog = async (key) => {
+    const log = await storage.open(key);
+    return { ...log, write: (...all) => (isFull ? Promise.reject(new Error("full")) : log.write(...all)) };
+  };
+  const [{ board, text, errors }] = await start("whole", 1, { storage: { ...storage, open: openLog } });
+  await board.synced();
+  isFull = true;
+  text.insert(0, "a");
+  await until(() => errors.length > 0);
+  isFull = false;
+  await until(() => textOf(board.value) === "a");
+  await board.edit((draft) => draft.remove(["todo", 1, "body"]));
+  text.insert(1, "b");
+  assert.equal(textOf(board.value), "ab");
+  await board.edit((draft) => draft.remove(["todo", 1]));
+  text.insert(2, "c");
+  await board.undo();
+  assert.equal(textOf(board.value), "abc");
+});
+
+test("other values are reported and kept", async () => {
+  const [{ board, text, errors }] = await start("invalid", 1);
+  await board.edit((draft) => draft.set(["todo", 1, "body", "note"], "plain text"));
+  for (let at = 0; at < 100; at += 1) text.insert(at, "x");
+  assert.match(errors[0].message, /"note" is not a Yjs update/);
+  assert.equal(bodyOf(board.value).note, "plain text");
+  assert.throws(() => new DottedProvider(board, ["todo", 1, "id"], new Y.Doc()), /an object or nothing/);
+  await board.edit((draft) => draft.push(["done"], {}));
+  assert.throws(() => new DottedProvider(board, ["done", 0, "body"], new Y.Doc()), /record with an id/);
+});
+
+test("no update is lost through offline spells, concurrent folds, reloads, moves and a killed node", async () => {
+  const all = await start("random", 3);
+  const expected = new Set();
+  let code = 0x4e00;
+  const type = ({ text }) => {
+    const at = random(text.length + 1);
+    if (at < text.length && random(4) === 0) {
+      expected.delete(text.toString()[at]);
+      text.delete(at, 1);
+    } else {
+      expected.add(String.fromCharCode((code += 1)));
+      text.insert(at, String.fromCharCode(code));
+    }
+  };
+  for (let step = 0; step < 120; step += 1) {
+    if (step === 70) process.kill(Number(/process_id:(\d+)/.exec(await command(0, "INFO", "server"))[1]), "SIGKILL");
+    const who = random(all.length);
+    const action = random(10);
+    if (action < 2) all[who].client.setOnline(action === 0);
+    // Moves by two devices would be a conflict of the app.
+    if (action === 2) await move(all[0].board);
+    if (action === 3) {
+      await all[who].close();
+      all[who] = await open("random", { storage: all[who].storage, online: random(2) === 0 });
+    }
+    for (let count = random(25); count > 0; count -= 1) type(all[who]);
+    await setTimeout(random(20));
+  }
+  all.forEach(({ client }) => client.setOnline(true));
+  await Promise.all(all.map(({ client }) => client.synced()));
+  const stored = JSON.parse(await command(2, "JSON.GET", "random"));
+  const text = textOf(stored);
+  assert.deepEqual([...text].sort(), [...expected].sort());
+  await until(() => all.every((device) => device.text.toString() === text && textOf(device.board.value) === text));
+  assert.deepEqual([all.flatMap(({ board }) => board.allConflicts()), devices.flatMap(({ errors }) => errors)], [[], []]);
+  assert.ok(Object.keys(bodyOf(stored)).length < 150, "updates are folded");
+});
