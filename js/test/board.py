@@ -33,6 +33,15 @@ def enter(field, text):
     field.press("Enter")
 
 
+def reload_without_network(page):
+    page.evaluate("navigator.serviceWorker.ready.then(() => {})")
+    page.context.set_offline(True)
+    page.reload()
+    page.get_by_role("button", name="Launch", exact=True).click()
+    card(page, "Write the post").click()
+    expect(page.get_by_label("Description")).to_contain_text("Add screenshots.")
+
+
 def create_boards(pages):
     ann = pages[0]
     for count, title in enumerate(["Website", "Hiring", "Launch"], 1):
@@ -58,28 +67,29 @@ def part_and_meet(pages, demo, on_conflict):
         enter(page.get_by_label("Card title"), title)
     for page in pages:
         card(page, "Write the post").click()
-    cleo.get_by_label("Notes").press_sequentially("Add screenshots. ")
-    bob.get_by_label("Notes").press_sequentially("Start with ")
-    # The card moves while its notes are typed in, online and offline.
+    cleo.get_by_label("Description").press_sequentially("Add screenshots. ")
+    bob.get_by_label("Description").press_sequentially("Start with ")
+    # The card moves while its description is typed in, online and offline.
     ann.get_by_label("Column").select_option("doing")
     until([ann, bob], Doing=["Write the post"])
-    bob.keyboard.type("the story. ")
-    expect(ann.get_by_label("Notes")).to_have_value("Start with the story. ")
+    bob.keyboard.type("the **story**. ")
+    expect(ann.get_by_label("Description")).to_contain_text("Start with the story. ")
+    expect(ann.locator(".collaboration-carets__label", has_text="bob")).to_be_visible()
     until([cleo], ON_DEVICE, Doing=[])
     cleo.get_by_role("switch").check()
     until(pages, Doing=["Write the post"])
     for page in pages:
         expect(page.get_by_role("alert").get_by_role("button")).to_have_count(2)
-    notes = ann.get_by_label("Notes").input_value()
-    assert sorted(notes.split(". ")) == ["", "Add screenshots", "Start with the story"], notes
+        expect(page.get_by_role("alert").locator("b")).to_contain_text("Launch on")
     on_conflict()
     bob.get_by_role("alert").get_by_role("button", name="Launch on Monday").click()
     until(pages, todo=["Record a demo", "Launch on Monday"])
     for page in pages:
         expect(page.get_by_role("alert")).to_have_count(0)
-        expect(page.get_by_label("Notes")).to_have_value(notes)
+        expect(page.get_by_label("Description")).to_contain_text("Add screenshots.")
+        expect(page.get_by_label("Description").locator("strong")).to_have_text("story")
     stored = [json.loads(demo.redis(2, "JSON.GET", key)) for key in demo.redis(2, "KEYS", "board:*").split()]
-    assert [card["notes"] for board in stored for card in board["doing"]] == [notes], stored
+    assert [bool(card["description"]) for board in stored for card in board["doing"]] == [True], stored
 
 
 def sign_out(page, address):
@@ -119,10 +129,10 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
             pages[2].get_by_role("switch").uncheck()
             enter(column(pages[2], "Done").get_by_label("Add a card"), "Order stickers")
             until([pages[2]], ON_DEVICE)
-            pages[0].get_by_label("Notes").click()
-            pages[2].get_by_label("Notes").click()
+            pages[0].get_by_label("Description").click()
+            pages[2].get_by_label("Description").click()
             # A presence at the killed node lasts for some seconds.
-            expect(pages[1].locator(".dotted-caret")).to_have_text(["ann"])
+            expect(pages[1].locator(".collaboration-carets__label")).to_have_text(["ann"])
             side_by_side(browser, pages[1:], sys.argv[3])
             pages[2].get_by_role("switch").check()
 
@@ -130,3 +140,4 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
     part_and_meet(pages, demo, take_picture)
     sign_out(pages[0], address)
     assert not errors, errors
+    reload_without_network(pages[1])

@@ -101,6 +101,7 @@ function App(): ReactElement {
   );
 }
 
+void navigator.serviceWorker?.register("/offline.js");
 createRoot(document.getElementById("app")!).render(
   <StrictMode>
     <App />

@@ -1,6 +1,7 @@
 /** The data of a board, and its edits. */
 
 import type { Draft } from "dotted-client";
+import type { YUpdates } from "dotted-client/yjs";
 
 export const COLUMNS = { todo: "To do", doing: "Doing", done: "Done" } as const;
 export type Column = keyof typeof COLUMNS;
@@ -9,8 +10,10 @@ export interface Card {
   id: string;
   /** A plain string, so that two new titles are a conflict. */
   title: string;
-  /** A text, which people type in together. */
-  notes: string;
+  /** A rich text, which people type in together. */
+  description?: YUpdates;
+  /** The plain text of cards from earlier versions of the app. */
+  notes?: string;
 }
 
 export type Board = { title: string } & Record<Column, Card[]>;
@@ -28,9 +31,7 @@ export function newBoard(draft: Draft<Board>): void {
 }
 
 export function addCard(draft: Draft<Board>, column: Column, title: string): void {
-  const id = crypto.randomUUID();
-  draft.push([column], { id, title, notes: "" });
-  draft.setText([column, { id }, "notes"], "");
+  draft.push([column], { id: crypto.randomUUID(), title });
 }
 
 export function columnOf(board: Board, id: string | undefined): Column | undefined {

@@ -5,22 +5,31 @@ import { useConflicts, useDocument, usePresence, useTextarea, useValue } from "d
 import { type DragEvent, type FormEvent, type ReactElement, useState } from "react";
 
 import { type Board, COLUMNS, type Card, type Column, addCard, columnOf, columns, moveCard } from "./board.js";
+import { Description } from "./description.js";
 
 const QUESTIONS: Partial<Record<Conflict["kind"], string>> = {
-  "removed-element": "A card was deleted while it was edited.",
-  move: "A card was moved to two columns.",
+  "removed-element": "was deleted while it was edited.",
+  move: "was moved to two columns.",
 };
 
 function labelOf(conflict: Conflict, value: Json, index: number): string {
-  if (conflict.kind === "removed-element") return index === 0 ? "Leave it deleted" : `Restore ${(value as Partial<Card>).title ?? "it"}`;
+  if (conflict.kind === "removed-element") return index === 0 ? "Leave it deleted" : "Restore it";
   if (conflict.kind === "move") return COLUMNS[String(value).slice(1) as Column] ?? "The other place";
   return typeof value === "string" ? value : JSON.stringify(value);
 }
 
-function Conflicts({ board }: { board: Document<Board> }): ReactElement[] {
+function subjectOf(conflict: Conflict, board: Board): string {
+  const cards = columns().flatMap((column) => board[column]);
+  const card = conflict.kind === "removed-element" ? (conflict.values[1] as Partial<Card>) : cards.find(({ id }) => id === conflict.record);
+  return card?.title ?? "The board";
+}
+
+function Conflicts({ board, shown }: { board: Document<Board>; shown: Board }): ReactElement[] {
   return useConflicts(board).map((conflict) => (
     <div key={conflict.id} role="alert">
-      {QUESTIONS[conflict.kind] ?? "This was changed twice. Keep one:"}
+      <span>
+        <b>{subjectOf(conflict, shown)}</b> {QUESTIONS[conflict.kind] ?? "was changed twice. Keep one:"}
+      </span>
       {conflict.values.map((value, index) => (
         <button key={index} onClick={() => void board.resolve(conflict.id, index)}>
           {labelOf(conflict, value, index)}
@@ -32,7 +41,6 @@ function Conflicts({ board }: { board: Document<Board> }): ReactElement[] {
 
 function CardEditor({ board, column, card, user }: { board: Document<Board>; column: Column; card: Card; user: string }): ReactElement {
   const { id } = card;
-  const notes = useTextarea(board, [column, { id }, "notes"], { name: user });
   const [typed, setTyped] = useState<string>();
   const rename = (): void => {
     if (typed?.trim()) void board.edit((draft) => draft.set([column, { id }, "title"], typed.trim()));
@@ -58,7 +66,8 @@ function CardEditor({ board, column, card, user }: { board: Document<Board>; col
         </select>
         <button onClick={() => void board.edit((draft) => draft.remove([column, { id }]))}>Delete card</button>
       </div>
-      <textarea ref={notes} aria-label="Notes" placeholder="Notes" rows={3} spellCheck={false} />
+      {card.notes && <p>{card.notes}</p>}
+      <Description board={board} id={id} user={user} />
     </aside>
   );
 }
@@ -95,7 +104,7 @@ export function BoardView({ boardKey, user, onDelete }: { boardKey: string; user
           Delete board
         </button>
       </div>
-      <Conflicts board={board} />
+      <Conflicts board={board} shown={value} />
       <div className="columns">
         {columns().map((column) => (
           <section key={column} aria-label={COLUMNS[column]} onDragOver={(event) => event.preventDefault()} onDrop={drop(column)}>

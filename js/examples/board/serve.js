@@ -26,7 +26,7 @@ if (!answer?.ok) console.error(`The boards have no feed, and cannot be listed: $
 
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
 const { outputFiles } = await build({
-  entryPoints: { app: here("app.tsx"), index: here("index.html"), style: here("style.css"), dotted: here("../../dist/dotted.wasm") },
+  entryPoints: { app: here("app.tsx"), offline: here("offline.js"), index: here("index.html"), style: here("style.css"), dotted: here("../../dist/dotted.wasm") },
   loader: { ".html": "copy", ".wasm": "copy" },
   define: { FIRST_PORT: String(firstPort) },
   bundle: true,
