@@ -4,6 +4,7 @@ pub(super) mod adoption;
 mod holders;
 mod initial;
 mod link;
+mod refusals;
 
 use std::ops::Deref;
 use std::sync::mpsc::Receiver;
@@ -17,6 +18,7 @@ use crate::durable::migration::upkeep::BASIS_LIFETIME_MS;
 use crate::durable::mirror::Mirror;
 use crate::hub::content::Content;
 use crate::hub::device::link::Link;
+use crate::hub::device::refusals::Refusals;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::note::Note;
 use crate::hub::problem::Problem;
@@ -109,6 +111,7 @@ pub struct Device<T, C: Content = Json> {
     presence: Vec<u8>,
     /// Whether to upload the sum of the edits, after the edits themselves were too large.
     prefers_patch: bool,
+    refusals: Refusals,
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
     link: Option<Link<C>>,
@@ -170,8 +173,17 @@ impl<T: Storage, C: Content> Device<T, C> {
             return Err(OpenError::OtherType { storage: name });
         }
         let (confirmed, presence) = (note.confirmed, Vec::new());
-        let mut device =
-            Self { durable, note, drawn, presence, prefers_patch: false, confirmed, link: None, spare: None };
+        let mut device = Self {
+            durable,
+            note,
+            drawn,
+            presence,
+            prefers_patch: false,
+            refusals: Refusals::default(),
+            confirmed,
+            link: None,
+            spare: None,
+        };
         device.save_note();
         Ok(device)
     }

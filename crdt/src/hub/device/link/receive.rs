@@ -96,6 +96,9 @@ impl<T: Storage, C: Content> Device<T, C> {
                 self.confirm(&version, link)?;
             }
             Down::Problem(problem) => {
+                if problem.kind == ProblemKind::TooLarge {
+                    self.refusals.note_refusal(&problem);
+                }
                 // A patch holds only the sum of the edits, and builds on what the node has.
                 if matches!(problem.kind, ProblemKind::TooLarge | ProblemKind::Missing) {
                     self.prefers_patch = true;
