@@ -5,9 +5,9 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
-use crdt::hub::{DeviceError, Status};
+use crdt::hub::{Content, DeviceError, Status, Typed};
 use crdt::prelude::EditError;
-use crdt::{Edit, Json, OpenError};
+use crdt::{ActorId, Edit, Json, OpenError, StoreBytes};
 use serde_json::Value;
 
 use crate::document::{self, Replica};
@@ -83,10 +83,28 @@ impl Collection {
         &self,
         change: impl Fn(&mut Edit<'_, Json>) -> Result<(), EditError>,
     ) -> Result<String, CollectionError> {
+        self.create_with::<Json>(change)
+    }
+
+    /// Like [`Self::create`], for a [typed document](crate::TypedDocument) that holds an `S`.
+    ///
+    /// # Errors
+    /// Those of [`Self::create`].
+    pub fn create_typed<S: StoreBytes<Actor = ActorId> + Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<(), EditError>,
+    ) -> Result<String, CollectionError> {
+        self.create_with::<Typed<S>>(change)
+    }
+
+    fn create_with<C: Content + Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<(), EditError>,
+    ) -> Result<String, CollectionError> {
         let mut random = [0; 12];
         getrandom::fill(&mut random).map_err(|why| CollectionError::Open(io::Error::from(why).into()))?;
         let key = self.listing.prefix.clone() + &crate::hex(&random);
-        let document = self.load(&key)?.handle::<Json>().map_err(CollectionError::Open)?;
+        let document = self.load(&key)?.handle::<C>().map_err(CollectionError::Open)?;
         document.create(change).map_err(CollectionError::Edit)?;
         self.upload(&key);
         Ok(key)
@@ -177,6 +195,18 @@ impl Collection {
     ) -> Result<String, CollectionError> {
         let collection = self.clone();
         unblocked(move || collection.create(change)).await
+    }
+
+    /// Like [`Self::create_typed`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::create`].
+    pub async fn create_typed_async<S: StoreBytes<Actor = ActorId> + Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<(), EditError> + Send + 'static,
+    ) -> Result<String, CollectionError> {
+        let collection = self.clone();
+        unblocked(move || collection.create_typed(change)).await
     }
 
     /// Like [`Self::delete`], for async code on tokio.

@@ -1,5 +1,7 @@
 //! [`Document`], the handle to the local copy of one key.
 
+mod asynchronous;
+
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +21,6 @@ use crate::copies::Wake;
 use crate::files::Files;
 use crate::lock;
 use crate::subscribers::{Events, Subscribers};
-use crate::transport::unblocked;
 
 /// Something that has happened to a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +190,7 @@ impl Replica {
 /// A document on this device, with JSON or a [type of the app](TypedDocument). Clones refer to the same one. The closure
 /// of an edit must not call it.
 ///
-/// Methods that write wait for the disk. Async code has [`Self::edit_async`], [`Self::synced`] and [`Self::events`].
+/// Methods that write wait for the disk. Each has an async form, such as [`Self::edit_async`]. See also [`Self::synced`] and [`Self::events`].
 pub struct Document<C = Json> {
     replica: Arc<Replica>,
     token: Arc<()>,
@@ -259,18 +260,6 @@ impl<C: Content + 'static> Document<C> {
         change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, E>,
     ) -> Result<T, E> {
         self.change(|device| device.try_edit(change))
-    }
-
-    /// Like [`Self::edit`], for async code on tokio. Once it was polled, the edit is made even if the future is dropped.
-    ///
-    /// # Errors
-    /// Those of [`Self::edit`].
-    pub async fn edit_async<T: Send + 'static>(
-        &self,
-        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, EditError> + Send + 'static,
-    ) -> Result<T, DeviceError> {
-        let document = self.clone();
-        unblocked(move || document.edit(change)).await
     }
 
     /// Runs a migration, which has one effect however many devices run it. See [`Durable::migrate`](crdt::Durable::migrate).

@@ -88,6 +88,16 @@ async fn documents_collections_tokens_and_transports_share_one_thread_and_surviv
         while all.get_async(&key).await? != Some(json!({"title": "Milk"})) {
             let _: Option<CollectionEvent> = listed.recv().await;
         }
+        let key = writer.collection("t:")?.create_typed_async::<Visits>(|pages| pages.at("index").add(1)).await?;
+        let created = writer.open_async::<Visits>(&key).await?;
+        created.edit_in_group_async("clicks", |pages| pages.at("index").add(2)).await?;
+        assert!(created.undo_async().await? && !created.undo_async().await? && created.redo_async().await?);
+        assert!(created.migrate_async("v2", |_, pages| pages.at("about").add(1)).await?);
+        assert!(created.migrate_or_rerun_async("v3", |_, pages| pages.at("help").add(1)).await?);
+        assert_eq!(created.read(|pages| ["index", "about", "help"].map(|page| count(pages, page))), [3, 1, 1]);
+        while all.get_async(&key).await? != Some(created.value()) {
+            listed.recv().await;
+        }
         all.synced().await?;
         writer.collection("t:")?.delete_async("t:visits").await?;
         while changes.recv().await != Some(Event::Status(Status::Deleted)) {}
