@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::support::{Http, Process, chained_nodes, dotted, dotted_path, in_memory, stdout_of, three_free_ports};
+use crate::support::{
+    Http, Process, chained_nodes, dotted, dotted_path, in_memory, stdout_of, three_free_ports, three_nodes_with,
+};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
@@ -270,7 +272,7 @@ fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
-    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "100000"]].concat());
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "500000"]].concat());
     let mut socket = connect(&url(&node), None, None).unwrap();
     let mut problem = |messages: &[&[u8]]| {
         messages.iter().for_each(|message| socket.send(Message::binary(message.to_vec())).unwrap());
@@ -333,6 +335,7 @@ fn the_npm_package_works_in_node() {
                 "test/editing.js",
                 "test/collections.js",
                 "test/saving.js",
+                "test/merges.js",
                 "test/panic.js",
             ])
             .envs(settings)
@@ -381,16 +384,45 @@ fn bound_textarea_follows_its_record_and_a_page_reconnects_when_the_network_retu
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn the_npm_package_starts_under_vite_with_no_setting() {
-    start_under_vite(&["8.4.6"]);
+    run_with_tarball("test/vite.py", &["8.4.6"]);
 }
 
 #[test]
 #[ignore = "scenarios: needs `cargo xtask js`, Chromium and playwright"]
 fn the_npm_package_starts_under_older_versions_of_vite() {
-    start_under_vite(&["6.4.6", "7.3.8"]);
+    run_with_tarball("test/vite.py", &["6.4.6", "7.3.8"]);
 }
 
-fn start_under_vite(versions: &[&str]) {
+#[test]
+#[ignore = "needs `cargo xtask js`"]
+fn the_yjs_provider_loses_no_update() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &HTTP);
+    let urls = nodes.each_ref().map(url).join(" ");
+    stdout_of(&in_package("node").arg("test/yjs.js").env("DOTTED_NODES", urls).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`"]
+fn the_npm_package_does_not_repeat_an_upload_that_is_too_large() {
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "100000"]].concat());
+    stdout_of(&in_package("node").arg("test/refusals.js").env("DOTTED_SYNC", url(&node)).output().unwrap());
+}
+
+#[test]
+#[ignore = "scenarios: needs `cargo xtask js`, Chromium and playwright"]
+fn the_tutorial_for_offline_apps_works() {
+    stdout_of(&in_package("python3").args(["test/tutorial.py", dotted_path()]).output().unwrap());
+}
+
+#[test]
+#[ignore = "scenarios: needs `cargo xtask js`, Chromium and playwright"]
+fn the_npm_package_works_in_next_and_vue() {
+    run_with_tarball("test/frameworks.py", &["next"]);
+    run_with_tarball("test/frameworks.py", &["vue"]);
+}
+
+fn run_with_tarball(script: &str, arguments: &[&str]) {
     let package = format!("../target/npm/dotted-client-{}.tgz", env!("CARGO_PKG_VERSION"));
-    stdout_of(&in_package("python3").args(["test/vite.py", &package]).args(versions).output().expect("it runs"));
+    stdout_of(&in_package("python3").args([script, &package]).args(arguments).output().expect("it runs"));
 }
