@@ -1,4 +1,4 @@
-/** Locks a directory against other processes of this machine. */
+/** Locks a directory against the other processes that this one can see, and on Linux against its own threads. */
 
 import * as fs from "node:fs";
 import { join } from "node:path";
@@ -19,11 +19,12 @@ function identityOf(pid: number | "self"): string | undefined {
   const stat = readOrNothing(`/proc/${pid}/stat`);
   if (stat === undefined) return undefined;
   const start = stat.slice(stat.lastIndexOf(") ") + 2).split(" ")[START_FIELD];
-  return `${parseInt(stat)} ${start} ${readOrNothing("/proc/sys/kernel/random/boot_id")}`;
+  return `${parseInt(stat)} ${start} ${readOrNothing("/proc/sys/kernel/random/boot_id")?.trim()}`;
 }
 
 /** Ids are soon used again, above all in a container. Other systems and earlier releases leave the identity empty. */
-function isRunning(pid: number, identity: string | undefined): boolean {
+function isRunning(pid: number, lockText = ""): boolean {
+  const [identity] = lockText.split("\n");
   if (identity && identityOf(parseInt(identity)) === identity) return true;
   try {
     process.kill(pid, 0);
@@ -46,7 +47,13 @@ export function inUse(directory: string, pid: number): Error {
  */
 export function lockDirectory(directory: string): string {
   const own = join(directory, `lock-${process.pid}`);
-  fs.writeFileSync(own, identityOf("self") ?? "");
+  const identity = identityOf("self");
+  // The path keeps a copy of the directory from counting as locked.
+  const text = identity ? `${identity}\n${directory}` : "";
+  const earlier = readOrNothing(own);
+  // A worker thread, or a second copy of this package, has it open.
+  if (identity && earlier === text) throw inUse(directory, process.pid);
+  fs.writeFileSync(own, text, { flag: earlier === undefined ? "wx" : "w" });
   for (const name of fs.readdirSync(directory)) {
     const pid = Number(/^lock-(\d+)$/.exec(name)?.[1] ?? process.pid);
     if (pid === process.pid) continue;

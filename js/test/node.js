@@ -280,6 +280,7 @@ test("the lock of an ended process holds nobody up when its id is in use again",
   const log = await inDirectory(path).open("key");
   const folder = join(path, readdirSync(path)[0]);
   const identity = readFileSync(join(folder, `lock-${process.pid}`), "utf8");
+  await assert.rejects((await import("../dist/files.js?second-copy")).inDirectory(path).open("key"), /is in use/);
   await log.close();
   writeFileSync(join(folder, `lock-${process.ppid}`), identity.replace(/^\d+/, process.ppid));
   // Earlier releases left the file empty.

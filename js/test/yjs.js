@@ -112,6 +112,17 @@ test("a text is stored whole after a failed write, a cleared place and a restore
   assert.equal(textOf(board.value), "abc");
 });
 
+test("an open editor keeps what was typed while another device cleared the place", async () => {
+  const [ann, bob] = await start("cleared", 2);
+  ann.text.insert(0, "one");
+  await until(() => bob.text.length === 3);
+  bob.client.setOnline(false);
+  bob.text.insert(3, " two");
+  await ann.board.edit((draft) => draft.remove(["todo", 1, "body"]));
+  bob.client.setOnline(true);
+  await until(() => textOf(ann.board.value) === "one two");
+});
+
 test("other values are reported and kept", async () => {
   const [{ board, text, errors }] = await start("invalid", 1);
   await board.edit((draft) => draft.set(["todo", 1, "body", "note"], "plain text"));

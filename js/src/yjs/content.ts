@@ -43,6 +43,7 @@ export class Content {
     this.#stop = undefined;
     this.doc.off("update", this.#onUpdate);
     this.#writeIfDue();
+    if (this.#isWriteDue) this.onError(new Error("edits of a Y.Doc were not stored, because its record was removed before them"));
   }
 
   readonly #onUpdate = (update: Uint8Array, origin: unknown): void => {
@@ -69,6 +70,7 @@ export class Content {
     try {
       if (mayHaveMoved) this.#reread();
       else this.#take(new Map([...names].map((name) => [name, this.#get(name)])));
+      if (this.#retry === undefined) this.#writeIfDue();
     } catch (error) {
       this.onError(error);
     }
@@ -78,7 +80,6 @@ export class Content {
     this.place.find();
     const gone = [...this.#members.keys()].map((name): [string, unknown] => [name, undefined]);
     this.#take(new Map([...gone, ...membersOf(this.#get())]));
-    if (this.#retry === undefined) this.#writeIfDue();
   }
 
   /** Takes in members that have changed. A removed one is `undefined`. */
@@ -95,7 +96,11 @@ export class Content {
       }
     }
     // A fold replaces what it removes. Any other removal leaves the Y.Doc ahead, since Yjs cannot take an update back.
-    if (removed.length > 0 && !covers(added, removed)) this.#missing.push(...removed);
+    if (removed.length > 0 && !covers(added, removed)) {
+      this.#missing.push(...removed);
+      // Members that were written concurrently have survived, and cannot be read without the others.
+      this.#isWriteDue ||= this.#members.size > added.length;
+    }
     if (added.length === 0) return;
     Y.transact(this.doc, () => added.forEach((update) => Y.applyUpdate(this.doc, update)), this.origin, false);
   }
