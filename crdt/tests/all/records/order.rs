@@ -170,3 +170,32 @@ fn erasure_of_a_letter_that_a_losing_move_has_brought_follows_a_third_move() {
     }
     assert_eq!(devices.json(0).to_value()["doing"], json!([{"id": 0, "items": [], "notes": "", "tags": {}}]));
 }
+
+#[test]
+fn word_stays_whole_behind_one_that_was_erased_and_brought_back_between_moves() {
+    for seed in 0..40 {
+        let mut devices = start(seed, true);
+        let push = |devices: &mut Devices, word| {
+            devices.edit(0, &|root| root.at(&first_in("todo"), |it| it.key("notes").text().push(word)));
+        };
+        let move_card = |devices: &mut Devices, from, to| {
+            devices.edit(1, &|root| root.move_value(&first_in(from), &first_in(to)));
+        };
+        push(&mut devices, "one ");
+        devices.sync_with_node(0);
+        devices.sync_with_node(1);
+        move_card(&mut devices, "todo", "doing");
+        devices.undo(1);
+        move_card(&mut devices, "todo", "doing");
+        devices.sync_with_node(1);
+        devices.edit(1, &|root| root.at(&first_in("doing"), |it| it.key("notes").text().remove(0..4)));
+        devices.undo(1);
+        push(&mut devices, "two");
+        move_card(&mut devices, "doing", "done");
+        devices.undo(1);
+        for who in [0, 1, 2, 0, 1] {
+            devices.sync_with_node(who);
+        }
+        assert_eq!(devices.json(0).to_value()["doing"][0]["notes"], "one two", "seed {seed}");
+    }
+}

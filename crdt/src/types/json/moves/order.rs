@@ -134,10 +134,14 @@ impl<A: Actor> Shown<A> {
         // This repair may have put elements behind one that an undo has brought back. The order of the merge is then out of date.
         let originals = Originals::new(&sequence.reinsertions());
         let is_undone = |dot: &Dot<A>| originals.of(dot) != dot && !self.shifted.contains(&origins.dot(dot));
-        if sequence.shifts().iter().any(|(dot, _)| !shared.contains(dot)) {
-            for chain in &mut theirs {
-                chain.retain(|index| !is_undone(&visible[*index]));
-            }
+        let has_shifted = sequence.shifts().iter().any(|(dot, _)| !shared.contains(dot));
+        // If the undo showed here, the sender may not have had it, and only dots have placed it among the sender's elements.
+        let mut is_unreliable = vec![has_shifted; visible.len()];
+        for index in ours.iter().flatten() {
+            is_unreliable[*index] = true;
+        }
+        for chain in &mut theirs {
+            chain.retain(|index| !(is_unreliable[*index] && is_undone(&visible[*index])));
         }
         shifts_for(&visible, &merge_chains(visible.len(), &ours, &theirs), shared)
     }
