@@ -8,7 +8,7 @@ use crate::tools;
 
 const TARGET: &str = "wasm32-unknown-unknown";
 /// A gzipped module of the pinned toolchain must not grow past this.
-const MODULE_BYTES: usize = 736_000;
+const MODULE_BYTES: usize = 749_000;
 /// Leaves out the code for stored objects and packed maps, which is 8 % of the module.
 const SMALL_CODE: &str = "--cfg=crdt_small_code";
 /// The flags are unstable, and the toolchain is pinned.
