@@ -272,7 +272,7 @@ fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
-    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "500000"]].concat());
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "100000"]].concat());
     let mut socket = connect(&url(&node), None, None).unwrap();
     let mut problem = |messages: &[&[u8]]| {
         messages.iter().for_each(|message| socket.send(Message::binary(message.to_vec())).unwrap());
@@ -405,7 +405,7 @@ fn the_yjs_provider_loses_no_update() {
 #[test]
 #[ignore = "needs `cargo xtask js`"]
 fn the_npm_package_does_not_repeat_an_upload_that_is_too_large() {
-    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "100000"]].concat());
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "500000"]].concat());
     stdout_of(&in_package("node").arg("test/refusals.js").env("DOTTED_SYNC", url(&node)).output().unwrap());
 }
 
