@@ -14,8 +14,8 @@ function readOrNothing(path: string): string | undefined {
   }
 }
 
-/** On Linux, returns a text that starts with the id of a process in `/proc`, and that no later process or thread with that id has. */
-function identityOf(pid: number | "self"): string | undefined {
+/** On Linux, returns a text that starts with the id of a thread in `/proc`, and that no later thread with that id has. */
+function identityOf(pid: number | "thread-self"): string | undefined {
   const stat = readOrNothing(`/proc/${pid}/stat`);
   if (stat === undefined) return undefined;
   const start = stat.slice(stat.lastIndexOf(") ") + 2).split(" ")[START_FIELD];
@@ -47,12 +47,12 @@ export function inUse(directory: string, pid: number): Error {
  */
 export function lockDirectory(directory: string): string {
   const own = join(directory, `lock-${process.pid}`);
-  const identity = identityOf("self");
+  const identity = identityOf("thread-self");
   // The path keeps a copy of the directory from counting as locked.
   const text = identity ? `${identity}\n${directory}` : "";
   const earlier = readOrNothing(own);
   // A worker thread, or a second copy of this package, has it open.
-  if (identity && earlier === text) throw inUse(directory, process.pid);
+  if (earlier?.endsWith(`\n${directory}`) && isRunning(process.pid, earlier)) throw inUse(directory, process.pid);
   fs.writeFileSync(own, text, { flag: earlier === undefined ? "wx" : "w" });
   for (const name of fs.readdirSync(directory)) {
     const pid = Number(/^lock-(\d+)$/.exec(name)?.[1] ?? process.pid);

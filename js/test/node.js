@@ -3,11 +3,13 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHmac } from "node:crypto";
+import { once } from "node:events";
 import { cpSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
 
 import { Client, DvvSet, inDirectory, inMemory } from "dotted-client";
 
@@ -294,4 +296,17 @@ test("the import succeeds without the module, and a use of it fails", async () =
   const copy = join(root, "bundled");
   for (const name of ["dist", "package.json", "node_modules/ws"]) cpSync(name, join(copy, name), { recursive: true, filter: (path) => !path.endsWith(".wasm") });
   await assert.rejects((await import(join(copy, "dist/node.js"))).init(), /dotted\.wasm/);
+});
+
+test("a worker thread holds a lock until it is terminated", { skip: process.platform !== "linux" }, async (context) => {
+  const path = join(root, "worker");
+  const program = `const { parentPort, workerData } = require("node:worker_threads");
+    parentPort.ref();
+    import("./dist/files.js").then((files) => files.inDirectory(workerData).open("key")).then(() => parentPort.postMessage("open"));`;
+  const worker = new Worker(program, { eval: true, workerData: path, execArgv: [] });
+  context.after(() => worker.terminate());
+  await once(worker, "message");
+  await assert.rejects(inDirectory(path).open("key"), /is in use/);
+  await worker.terminate();
+  await (await inDirectory(path).open("key")).close();
 });
