@@ -200,7 +200,10 @@ impl Partition {
             return true;
         }
         let totals = self.caches.ttl_counts_and_sums.borrow();
-        let Some(totals) = totals.as_deref().filter(|_| !self.may_expire(now_ms)) else { return false };
+        let Some(totals) = totals.as_deref() else { return false };
+        if self.may_expire(now_ms) {
+            return false;
+        }
         for namespace in Namespace::all().take(1 + self.meta.keys_by_namespace.0.len()) {
             sum[namespace.index()] += self.key_count(namespace, [0; 2], totals[namespace.index()], now_ms);
         }

@@ -188,7 +188,10 @@ impl Partition {
         let (old, recent): (Vec<&Run>, Vec<&Run>) =
             whole.partition(|run| run.at.millis() < self.cleanup.counters.old_before_ms);
         // A run has room for few folds, so each takes at least half of the tallies.
-        let Some(carry) = own.carrying(&old).filter(|_| old.len() >= recent.len().max(1)) else { return Step::Nothing };
+        if old.is_empty() || old.len() < recent.len() {
+            return Step::Nothing;
+        }
+        let Some(carry) = own.carrying(&old) else { return Step::Nothing };
 
         // Those that stay must be closed too, since they may have folded the others.
         let are_closed = self.close_incarnations(&finished);

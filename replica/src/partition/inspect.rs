@@ -327,7 +327,7 @@ impl Partition {
                 step += 1;
                 return Ok(ControlFlow::Continue(()));
             }
-            let hides_at_ms = ids.hides_fields_at_ms.filter(|_| kind == CellKind::Field);
+            let hides_at_ms = if kind == CellKind::Field { ids.hides_fields_at_ms } else { None };
             let cell = ids.decode((kind, name), record, &self.actors)?;
             if let Some(now_ms) = hides_at_ms {
                 hide_field(cell, now_ms);

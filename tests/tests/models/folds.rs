@@ -62,7 +62,7 @@ enum Action {
     LateIncrementArrives(usize),
 }
 
-/// What an event stores, and what it replaces.
+/// The entry of an event, and the entries that it replaces.
 struct Entry {
     dot: Dot<usize>,
     tally: Option<Tally>,

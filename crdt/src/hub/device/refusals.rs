@@ -5,7 +5,7 @@
 
 use crate::hub::problem::Problem;
 
-/// After a first refusal, one connection is skipped for so many bytes of the upload. Each further refusal doubles the skips.
+/// After a first refusal, one connection is skipped per this many bytes of the upload. Each further refusal doubles the skips.
 const BYTES_PER_SKIP: usize = 64 * 1024;
 const MAX_DOUBLINGS: u32 = 5;
 /// Clients connect again within ten seconds, so this is under twenty minutes.
@@ -40,8 +40,8 @@ impl Refusals {
         self.problem = Some(problem.clone());
     }
 
-    /// Repeats the node's last refusal, unless another upload is worth its bytes.
-    pub(super) fn check(&mut self, room: Room) -> Result<(), Problem> {
+    /// Uses up one skip and fails with the node's last refusal, unless none is left or there is more room.
+    pub(super) fn take_skip(&mut self, room: Room) -> Result<(), Problem> {
         let (Some(problem), Some((_, before))) = (&self.problem, self.upload) else { return Ok(()) };
         if self.skips == 0 || room.json_bytes < before.json_bytes || room.limit_bytes > before.limit_bytes {
             return Ok(());

@@ -29,7 +29,7 @@ enum Cycle {
     Repeat,
     /// Fill the key, write, and delete it.
     Reuse,
-    /// The same, with new keys each time.
+    /// Fill a new key each time, write, and delete it.
     Churn,
 }
 

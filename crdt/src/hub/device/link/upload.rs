@@ -62,7 +62,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             .prefers_patch
             .then(|| Room { json_bytes: self.to_json().to_string().len(), limit_bytes: link.limit_bytes });
         if let Some(room) = room {
-            self.refusals.check(room)?;
+            self.refusals.take_skip(room)?;
         }
         // The proofs go first, because a node accepts changes only from actors whose secrets it has seen.
         self.prove_actors(&unconfirmed, &mut link.proved, &mut link.outbox);

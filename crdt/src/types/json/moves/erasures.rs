@@ -63,7 +63,10 @@ impl<A: Actor> Moves<'_, A> {
         let mut needed = Dots::new();
         if !erased.is_empty() {
             self.state.each_place_with(&erased, &mut |_, place, _| {
-                let Some(list) = place.fields.array.store().filter(|_| place.has_entry_among(&erased)) else { return };
+                let Some(list) = place.fields.array.store() else { return };
+                if !place.has_entry_among(&erased) {
+                    return;
+                }
                 for (id, _, is_present) in list.stored_items() {
                     if is_present && !erased.contains(id) {
                         needed.extend(list.slot_of_item(id));
