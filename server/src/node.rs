@@ -316,6 +316,12 @@ impl Node {
         self.sync.documents.open(key, keys, &self.view(), (&self.config, has_marks))
     }
 
+    /// Forgets what a restart would of documents. It is for a simulator that restarts its own replica cores.
+    #[doc(hidden)]
+    pub fn forget_documents(&self) {
+        self.sync.documents.reset();
+    }
+
     /// Sends a worker a message.
     pub fn send_to_worker(&self, worker: usize, message: ToWorker) {
         if let Some(worker) = self.workers.get(worker) {

@@ -429,6 +429,22 @@ fn device_rebases_its_edits_after_their_anchors_were_compacted() {
     assert!(!down.iter().chain(&node.parts).any(|bytes| bytes.windows(6).any(|it| it == b"secret")));
 }
 
+/// This is why a node of a cluster takes a new actor after a restart, although each one takes room in the document.
+#[test]
+fn nodes_that_share_an_actor_lose_an_edit() {
+    let members_after = |actors: [u64; 2]| {
+        let mut peer = Node::default();
+        for (actor, member) in actors.into_iter().zip(["before the disk was rolled back", "after that"]) {
+            let mut hub = Hub::default();
+            let mut author = Author::resume(ActorId(actor), &hub);
+            peer.store(hub.edit(&mut author, 1, |doc| doc.key(member).set(true)).unwrap());
+        }
+        peer.load();
+        peer.hub.json().to_value().as_object().unwrap().len()
+    };
+    assert_eq!([members_after([1, 2]), members_after([1, 1])], [2, 1]);
+}
+
 #[test]
 fn twins_of_one_actor_both_keep_their_edits() {
     let twin = |last: u8| {

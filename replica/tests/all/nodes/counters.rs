@@ -1,12 +1,32 @@
 //! A counter stays small through restarts and deletes, and still counts exactly.
 
+use std::sync::Arc;
+
 use crdt::reading;
-use replica::{Capabilities, CellId, CellState, Observed, Operation, Settings, Write};
+use replica::{Answer, Capabilities, CellId, CellState, Failure, Keys, Observed, Operation, Procedures, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
 const ALL: [usize; 3] = [0, 1, 2];
 const OLD_AFTER_MS: u64 = 600_000;
+
+/// Watches a key, and replies with its version.
+#[derive(Debug)]
+struct Watch;
+
+impl Procedures for Watch {
+    fn call(&self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+        keys.watch(key)?;
+        Ok(keys.version(key)?.to_le_bytes().into())
+    }
+}
+
+fn watch(nodes: &mut Nodes) -> Vec<u8> {
+    match nodes.send(0, request("n", Operation::Write(Write::Call("n".into())))).pop() {
+        Some((_, Answer::Written(written))) => written.said.0,
+        other => panic!("{other:?}"),
+    }
+}
 
 fn write(nodes: &mut Nodes, at: usize, write: Write) {
     let mut request = request("n", Operation::Write(write));
@@ -37,7 +57,8 @@ fn heal(nodes: &mut Nodes) {
 
 /// Three incarnations add 1, 2 and 4, long ago. Also returns the context after each.
 fn aged() -> (Nodes, Vec<Observed>) {
-    let mut nodes = Nodes::new(3, Settings { over_after_ms: OLD_AFTER_MS, ..Settings::default() });
+    let settings = Settings { over_after_ms: OLD_AFTER_MS, ..Settings::default() };
+    let mut nodes = Nodes::with_procedures(3, settings, Arc::new(Watch));
     let mut contexts = Vec::new();
     for amount in [1, 2, 4] {
         add(&mut nodes, 0, amount);
@@ -87,6 +108,18 @@ fn context_stays_current_through_a_fold() {
     nodes.pass_time(60);
     assert_eq!(cell(&nodes, 0).live.len(), 2);
     assert!(observed.is_current(&cell(&nodes, 0)));
+}
+
+#[test]
+fn watcher_notices_an_increment_and_no_fold() {
+    let (mut nodes, _) = aged();
+    add(&mut nodes, 0, 10);
+    let version = watch(&mut nodes);
+    nodes.pass_time(60);
+    assert_eq!(cell(&nodes, 0).live.len(), 2);
+    assert_eq!(watch(&mut nodes), version);
+    add(&mut nodes, 0, 1);
+    assert_ne!(watch(&mut nodes), version);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Repeats every write of `rows.txt` on three nodes. With the same live data, it must cost as much later as at first.
+//! Repeats every write of `rows.txt` on real cores. With the same live data, it must cost as much later as at first.
 
 use std::sync::LazyLock;
 
@@ -20,6 +20,8 @@ enum Life {
     Busy,
     /// In each period a node restarts, and a day passes.
     Restarts,
+    /// The same on a single node.
+    RestartsAlone,
     NodeDown,
 }
 
@@ -33,9 +35,16 @@ enum Cycle {
     Churn,
 }
 
+const EXPORTED: &str = "bytes exported";
+/// In a cluster, a document gains an actor with each restart of a node that edits it. Reusing one could lose edits, as the
+/// test `nodes_that_share_an_actor_lose_an_edit` of `crdt` shows.
+const ACTOR_BYTES: u64 = 60;
+
 /// The name of each figure, and a growth that is too little to count.
-const FIGURES: [(&str, u64); 6] = [
+const FIGURES: [(&str, u64); 7] = [
     ("bytes stored", 60),
+    // The stored bytes of a document rise and fall with its log of changes, which hides a slow growth.
+    (EXPORTED, 60),
     ("intervals in the clock", 3),
     ("bytes of context", 100),
     ("bytes logged", 200),
@@ -50,6 +59,15 @@ struct Subject<'r> {
     fill: Vec<String>,
     nodes: Nodes,
     count: usize,
+}
+
+fn bytes_in(reply: &Reply) -> u64 {
+    match reply {
+        Reply::Bulk(bytes) => bytes.len() as u64,
+        Reply::Array(all) => all.iter().map(bytes_in).sum(),
+        Reply::Map(pairs) => pairs.iter().map(|(_, value)| bytes_in(value)).sum(),
+        _ => 0,
+    }
 }
 
 impl Subject<'_> {
@@ -80,9 +98,8 @@ impl Subject<'_> {
         Costs::take()
     }
 
-    fn live_bytes(&mut self) -> usize {
-        let bytes = |reply| if let Reply::Bulk(dump) = reply { dump.len() } else { 0 };
-        bytes(self.attempt("DUMP k")) + bytes(self.attempt("DUMP d"))
+    fn live_bytes(&mut self) -> u64 {
+        bytes_in(&self.attempt("DUMP k")) + bytes_in(&self.attempt("DUMP d"))
     }
 
     fn context_bytes(&mut self) -> u64 {
@@ -105,6 +122,10 @@ impl Subject<'_> {
             for _ in 0..if self.cycle == Cycle::Repeat { 6 } else { 1 } {
                 self.run_cycle();
             }
+        } else if life == Life::RestartsAlone {
+            self.nodes.stop(0);
+        }
+        if matches!(life, Life::Restarts | Life::RestartsAlone) {
             self.nodes.resume();
             self.nodes.advance_wall_clock(DAY_MS);
             self.nodes.tick(10);
@@ -118,6 +139,7 @@ impl Subject<'_> {
         let (stored, intervals) = self.nodes.stored();
         [
             stored,
+            bytes_in(&self.attempt("DOT.EXPORT k")),
             intervals,
             self.context_bytes(),
             costs.of(Cost::Logged),
@@ -130,7 +152,8 @@ impl Subject<'_> {
 /// Describes the first figure that has grown.
 fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     let fill = if row.fixture == "sketch" { vec!["PFADD k m1".to_owned()] } else { fixture(row.fixture, SIZE).0 };
-    let mut subject = Subject { row, cycle, fill, nodes: Nodes::new(3), count: 0 };
+    let nodes = Nodes::new(if life == Life::RestartsAlone { 1 } else { 3 });
+    let mut subject = Subject { row, cycle, fill, nodes, count: 0 };
     add_shared_data(&mut subject.nodes);
     if life == Life::NodeDown {
         subject.nodes.stop(2);
@@ -150,7 +173,10 @@ fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     FIGURES.iter().enumerate().find_map(|(at, (name, slack))| {
         let early = history[..PERIODS / 4].iter().map(|figures| figures[at]).max()?;
         let late = history[PERIODS * 3 / 4..].iter().map(|figures| figures[at]).min()?;
-        (late > early + early / 8 + slack)
+        let gains_actors = life == Life::Restarts && row.fixture == "json" && *name == EXPORTED;
+        // The three cores share one cache of documents, so each restart counts.
+        let actors_bytes = if gains_actors { ACTOR_BYTES * (PERIODS / 2 + 1) as u64 } else { 0 };
+        (late > early + early / 8 + slack + actors_bytes)
             .then(|| format!("{} on a {}, {cycle:?}: {late} {name}, from {early}", row.command, row.fixture))
     })
 }
@@ -180,6 +206,12 @@ fn no_write_gets_dearer_with_use() {
 #[ignore = "long: needs an optimized build"]
 fn no_write_gets_dearer_with_restarts() {
     check(Life::Restarts, &[Cycle::Repeat, Cycle::Reuse]);
+}
+
+#[test]
+#[ignore = "long: needs an optimized build"]
+fn no_write_gets_dearer_with_restarts_of_a_single_node() {
+    check(Life::RestartsAlone, &[Cycle::Repeat]);
 }
 
 #[test]

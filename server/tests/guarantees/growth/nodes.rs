@@ -85,7 +85,7 @@ impl Nodes {
         self.start_ms += ms;
     }
 
-    /// Stops a node of a cluster, and lets the others notice.
+    /// Stops a node, and lets the others notice.
     pub fn stop(&mut self, at: usize) {
         self.down = Some(at);
         self.announce(None);
@@ -98,6 +98,7 @@ impl Nodes {
         disk.checkpoint(core);
         let actor = Actor { node: view.me, incarnation: new_incarnation(1) };
         *core = Self::open(actor, self.partition, disk, &self.node);
+        self.node.forget_documents();
         self.announce(Some(actor));
     }
 
@@ -117,7 +118,7 @@ impl Nodes {
     }
 
     fn first_up(&self) -> usize {
-        usize::from(self.down == Some(0))
+        usize::from(self.down == Some(0) && self.replicas.len() > 1)
     }
 
     /// Returns the size of the keys, and the number of intervals in the clock.
