@@ -9,10 +9,10 @@ import type { AnyPath, PathOf } from "./paths.js";
 import { Place } from "./place.js";
 import { shareAwareness } from "./yjs/awareness.js";
 import { Content } from "./yjs/content.js";
-import { decodeMember, membersOf } from "./yjs/updates.js";
+import { decodeMember, parse } from "./yjs/updates.js";
 
 /** The type of a place that holds a `Y.Doc`. */
-export type YUpdates = Record<string, string>;
+export type YUpdates = { logs?: Record<string, string>[] };
 
 export interface ProviderOptions {
   /** By default the provider has its own. */
@@ -112,6 +112,7 @@ export class DottedProvider<T> extends Emitter<ProviderEvents> {
 /** Returns the `Y.Doc` of a stored value, such as a backend gets from `JSON.GET`. Edits of it are not stored. */
 export function readYDoc(stored: unknown): Y.Doc {
   const doc = new Y.Doc();
-  Y.applyUpdate(doc, Y.mergeUpdates(membersOf(stored).map(([name, value]) => decodeMember(name, value))));
+  const { members, others } = parse(stored);
+  Y.applyUpdate(doc, Y.mergeUpdates([...members, ...others].map(([name, value]) => decodeMember(name, value))));
   return doc;
 }

@@ -112,16 +112,36 @@ test("a text is stored whole after a failed write, a cleared place and a restore
   assert.equal(textOf(board.value), "abc");
 });
 
-test("an open editor keeps what was typed while another device cleared the place", async () => {
-  const [ann, bob] = await start("cleared", 2);
-  ann.text.insert(0, "one");
-  await until(() => bob.text.length === 3);
-  bob.client.setOnline(false);
-  bob.text.insert(3, " two");
-  await ann.board.edit((draft) => draft.remove(["todo", 1, "body"]));
-  bob.client.setOnline(true);
-  await until(() => textOf(ann.board.value) === "one two");
-});
+const REMOVALS = {
+  place: (draft) => draft.remove(["todo", 1, "body"]),
+  contents: (draft) => draft.set(["todo", 1, "body"], {}),
+  record: (draft) => draft.remove(["todo", 1]),
+};
+for (const [what, removal] of Object.entries(REMOVALS)) {
+  for (const first of ["remover", "typist"]) {
+    test(`a text is restored whole if its ${what} is removed during typing, the editors are closed, and the ${first} syncs first`, async () => {
+      const [remover, typist] = await start(`removed:${what}:${first}`, 2);
+      // Each starts a log of its own.
+      remover.text.insert(0, "one ");
+      typist.text.insert(0, "two ");
+      await until(() => remover.text.length === 8 && typist.text.length === 8);
+      const order = first === "remover" ? [remover, typist] : [typist, remover];
+      order.forEach(({ client }) => client.setOnline(false));
+      typist.text.insert(4, "and ");
+      order.forEach(({ provider }) => provider.destroy());
+      await remover.board.edit(removal);
+      for (const { client, board } of order) {
+        client.setOnline(true);
+        await board.synced();
+      }
+      await until(() => remover.board.allConflicts().length > 0);
+      const [{ id, values }] = remover.board.allConflicts();
+      assert.equal(readYDoc(values[1].body ?? values[1]).getText().toString(), typist.text.toString());
+      await remover.board.resolve(id, 1);
+      assert.equal(textOf(remover.board.value), typist.text.toString());
+    });
+  }
+}
 
 test("other values are reported and kept", async () => {
   const [{ board, text, errors }] = await start("invalid", 1);
@@ -169,5 +189,5 @@ test("no update is lost through offline spells, concurrent folds, reloads, moves
   assert.deepEqual([...text].sort(), [...expected].sort());
   await until(() => all.every((device) => device.text.toString() === text && textOf(device.board.value) === text));
   assert.deepEqual([all.flatMap(({ board }) => board.allConflicts()), devices.flatMap(({ errors }) => errors)], [[], []]);
-  assert.ok(Object.keys(bodyOf(stored)).length < 150, "updates are folded");
+  assert.ok(bodyOf(stored).logs.every((log) => Object.keys(log).length < 150), "updates are folded");
 });

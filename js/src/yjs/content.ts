@@ -6,15 +6,19 @@ import type { Change } from "../changes.js";
 import type { Document } from "../document.js";
 import type { Draft } from "../draft.js";
 import type { Json } from "../engine.js";
+import type { AnyPath } from "../paths.js";
 import type { Place } from "../place.js";
-import { compact, covers, decodeMember, membersOf, namesToFold, newName, toBase64 } from "./updates.js";
+import { type Member, type Stored, compact, covers, decodeMember, namesToFold, newName, parse, toBase64 } from "./updates.js";
 
 const RETRY_MS = 1_000;
 
 export class Content {
-  /** The valid members at the place. All are applied to the `Y.Doc`. */
+  #log: Stored["log"];
+  /** The valid members of that log. All are applied to the `Y.Doc`. */
   readonly #members = new Map<string, Uint8Array>();
-  /** Updates that the `Y.Doc` has and the place lacks. Later ones build on them, so the next write includes them. */
+  /** The names of the members outside it that have been applied. */
+  #otherNames = new Set<string>();
+  /** Updates that the `Y.Doc` has and the log lacks. Later ones build on them, so the next write includes them. */
   #missing: Uint8Array[] = [];
   /** Whether some of those were made here, and must be written as soon as possible. */
   #isWriteDue = false;
@@ -30,11 +34,11 @@ export class Content {
   ) {
     // What is typed in a record without an id could not be stored after a move.
     if (place.named.some((key) => typeof key === "number")) throw new TypeError("each element on the path of a Y.Doc must be a record with an id");
-    const stored = new Map(membersOf(this.#get()));
+    const stored = parse(this.#get([]));
     const earlier = Y.encodeStateAsUpdate(doc);
     this.#stop = document.on("change", (changes) => this.#follow(changes));
     doc.on("update", this.#onUpdate);
-    this.#take(stored);
+    this.#takeAll(stored);
     if (!covers([...this.#members.values()], [earlier])) this.#onUpdate(earlier, undefined);
   }
 
@@ -54,32 +58,46 @@ export class Content {
   };
 
   /** Reads by ids, since another listener may have changed the indexes after an event. */
-  #get(...name: string[]): Json | undefined {
-    return this.place.path && this.document.get([...this.place.named, ...name]);
+  #get(inner: AnyPath): Json | undefined {
+    return this.place.path && this.document.get([...this.place.named, ...inner]);
   }
 
   #follow(changes: Change[]): void {
+    const log = this.#log;
     const names = new Set<string>();
-    let mayHaveMoved = false;
+    let mustReread = false;
     for (const change of changes) {
       const { path } = this.place;
-      const isInside = path && change.path.length > path.length && path.every((key, at) => key === change.path[at]);
-      if (isInside) names.add(String(change.path[path.length]));
-      else if (change.kind !== "text" && this.place.follow(change)) mayHaveMoved = true;
+      if (path && change.path.length > path.length && path.every((key, at) => key === change.path[at])) {
+        const [member, index, name] = change.path.slice(path.length);
+        if (member === "logs" && index === log?.index && typeof name === "string" && name !== "id") names.add(name);
+        else mustReread = true;
+      } else if (change.kind !== "text" && this.place.follow(change)) {
+        mustReread = true;
+      }
     }
     try {
-      if (mayHaveMoved) this.#reread();
-      else this.#take(new Map([...names].map((name) => [name, this.#get(name)])));
+      if (mustReread) {
+        this.place.find();
+        this.#takeAll(parse(this.#get([])));
+      } else if (log) {
+        this.#take(new Map([...names].map((name) => [name, this.#get(["logs", { id: log.id }, name])])));
+      }
       if (this.#retry === undefined) this.#writeIfDue();
     } catch (error) {
       this.onError(error);
     }
   }
 
-  #reread(): void {
-    this.place.find();
-    const gone = [...this.#members.keys()].map((name): [string, unknown] => [name, undefined]);
-    this.#take(new Map([...gone, ...membersOf(this.#get())]));
+  #takeAll({ log, members, others }: Stored): void {
+    this.#log = log;
+    const gone = [...this.#members.keys()].map((name): Member => [name, undefined]);
+    this.#take(new Map([...gone, ...members]));
+
+    const updates = others.filter(([name]) => !this.#otherNames.has(name)).flatMap(([name, value]) => this.#decode(name, value) ?? []);
+    this.#otherNames = new Set(others.map(([name]) => name));
+    if (updates.length > 0 && !covers([...this.#members.values()], updates)) this.#missing.push(...updates);
+    this.#apply(updates);
   }
 
   /** Takes in members that have changed. A removed one is `undefined`. */
@@ -92,7 +110,10 @@ export class Content {
         this.#members.delete(name);
         removed.push(known);
       } else if (!known && value !== undefined) {
-        added.push(...this.#add(name, value));
+        const update = this.#decode(name, value);
+        if (!update) continue;
+        this.#members.set(name, update);
+        added.push(update);
       }
     }
     // A fold replaces what it removes. Any other removal leaves the Y.Doc ahead, since Yjs cannot take an update back.
@@ -101,19 +122,21 @@ export class Content {
       // Members that were written concurrently have survived, and cannot be read without the others.
       this.#isWriteDue ||= this.#members.size > added.length;
     }
-    if (added.length === 0) return;
-    Y.transact(this.doc, () => added.forEach((update) => Y.applyUpdate(this.doc, update)), this.origin, false);
+    this.#apply(added);
+  }
+
+  #apply(updates: Uint8Array[]): void {
+    if (updates.length === 0) return;
+    Y.transact(this.doc, () => updates.forEach((update) => Y.applyUpdate(this.doc, update)), this.origin, false);
   }
 
   /** An invalid member is reported, and never folded or removed. */
-  #add(name: string, value: unknown): Uint8Array[] {
+  #decode(name: string, value: unknown): Uint8Array | undefined {
     try {
-      const update = decodeMember(name, value);
-      this.#members.set(name, update);
-      return [update];
+      return decodeMember(name, value);
     } catch (error) {
       this.onError(error);
-      return [];
+      return undefined;
     }
   }
 
@@ -136,11 +159,13 @@ export class Content {
 
   /** A fold removes only members that it holds, in the same edit. So concurrent folds may repeat an update, but lose none. */
   #write(draft: Draft, update: Uint8Array): void {
-    const { named } = this.place;
+    const logs = [...this.place.named, "logs"];
+    if (!this.#log) return draft.push(logs, { id: newName(), [newName()]: toBase64(update) });
+    const log = [...logs, { id: this.#log.id }];
     const folded = namesToFold(this.#members);
     const merged = Y.mergeUpdates([update, ...folded.map((name) => this.#members.get(name)!)]);
     const isWhole = folded.length > 0 && folded.length === this.#members.size;
-    draft.set([...named, newName()], toBase64(isWhole ? compact(merged, this.doc) : merged));
-    for (const name of folded) draft.remove([...named, name]);
+    draft.set([...log, newName()], toBase64(isWhole ? compact(merged, this.doc) : merged));
+    for (const name of folded) draft.remove([...log, name]);
   }
 }

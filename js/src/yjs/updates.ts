@@ -1,4 +1,9 @@
-/** The stored form of a `Y.Doc`: an object whose members are updates in Base64, under random names. No two devices write one member. */
+/**
+ * The stored form of a `Y.Doc`: `{ logs: [{ id, NAME: UPDATE, .. }] }`. Updates are in Base64 under random names, so no two devices write one member.
+ *
+ * An update cannot be read without those before it. So a log is a record in an array: if it is removed while a device types, its conflict has
+ * all its members. Devices that start a text concurrently each create a log. They go on in the one with the least id, and copy the others' updates to it.
+ */
 
 import * as Y from "yjs";
 
@@ -22,11 +27,34 @@ export function newName(): string {
   return toBase64(crypto.getRandomValues(new Uint8Array(9)));
 }
 
-/** Returns the members of a stored value, which may be missing. */
-export function membersOf(stored: unknown): [name: string, value: unknown][] {
-  if (stored === undefined || stored === null) return [];
+export type Member = [name: string, value: unknown];
+
+export interface Stored {
+  /** The log that takes new updates, unless there is none yet. */
+  log?: { id: string; index: number };
+  members: Member[];
+  /** The members outside that log. */
+  others: Member[];
+}
+
+function isLog(value: unknown): value is { id: string } {
+  return typeof value === "object" && value !== null && "id" in value && typeof value.id === "string";
+}
+
+function membersOf(log: object): Member[] {
+  return Object.entries(log).filter(([name]) => name !== "id");
+}
+
+/** Takes a stored value apart. It may be missing, or be a single log, as a conflict lists it. */
+export function parse(stored: unknown): Stored {
+  if (stored === undefined || stored === null) return { members: [], others: [] };
   if (typeof stored !== "object" || Array.isArray(stored)) throw new TypeError("the place of a Y.Doc must hold an object or nothing");
-  return Object.entries(stored);
+  const { logs = [], ...rest } = stored as { logs?: unknown };
+  if (!Array.isArray(logs) || !logs.every(isLog)) throw new TypeError("the logs of a Y.Doc must be an array of records with ids");
+  const [first, ...later] = [...logs].sort((one, other) => (one.id < other.id ? -1 : 1));
+  const others = [rest, ...later].flatMap(membersOf);
+  if (!first) return { members: [], others };
+  return { log: { id: first.id, index: logs.indexOf(first) }, members: membersOf(first), others };
 }
 
 export function decodeMember(name: string, value: unknown): Uint8Array {
