@@ -4,7 +4,7 @@ import pickle
 import sys
 from typing import Any
 
-OPTIONAL = ("apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock")
+OPTIONAL = ("apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock", "join_updates")
 
 
 class Rejected(Exception):

@@ -41,6 +41,10 @@ class Replica {
     Y.applyUpdate(this.doc, update, "remote");
   }
 
+  join_updates(first, second) {
+    return Y.mergeUpdates([first, second]);
+  }
+
   state() {
     return Y.encodeStateAsUpdate(this.doc);
   }

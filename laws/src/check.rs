@@ -1,7 +1,7 @@
 //! [`Check`], which tests a Rust type.
 
 use crate::engine::guarded;
-use crate::search::{Bound, Error, Search, Settings};
+use crate::search::{Bound, Error, Search, Settings, options_off};
 use crate::spec::Spec;
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
@@ -38,6 +38,7 @@ type Apply<R> = Box<dyn Fn(&mut R, &<R as Replica>::Update)>;
 type Send<R> = Box<dyn Fn(&R) -> State<R>>;
 type State<R> = Box<dyn Fn(&mut R)>;
 type Reload<R> = Box<dyn Fn(u8, &R) -> R>;
+type Join<U> = fn(&U, &U) -> U;
 type Undo<R> = fn(&mut R) -> Option<<R as Replica>::Update>;
 
 /// The test of a type: its capabilities, and the settings of the search. It needs updates, states or both.
@@ -46,6 +47,7 @@ pub struct Check<R: Replica> {
     replicas: Vec<R>,
     settings: Settings,
     apply: Option<(Delivery, Apply<R>)>,
+    join: Option<Join<R::Update>>,
     send: Option<Send<R>>,
     reload: Option<Reload<R>>,
     compact: Option<fn(&mut R)>,
@@ -70,12 +72,18 @@ impl<R: Replica> Check<R> {
     /// Starts a test without capabilities.
     pub fn new() -> Self {
         let (replicas, settings, apply, send, reload, compact, undo, size, set_clock) = Default::default();
-        Self { replicas, settings, apply, send, reload, compact, undo, size, set_clock }
+        Self { replicas, settings, apply, join: None, send, reload, compact, undo, size, set_clock }
     }
 
     /// Sends each edit's operation or delta to the other replicas, with these guarantees.
     pub fn updates(self, delivery: Delivery, apply: impl Fn(&mut R, &R::Update) + 'static) -> Self {
         Self { apply: Some((delivery, Box::new(apply))), ..self }
+    }
+
+    /// Joins updates before they are delivered, in a third of the runs. Applying `join(first, second)` must equal applying
+    /// the two in that order. They may be of different authors, and may be joins themselves.
+    pub fn joined_updates(self, join: Join<R::Update>) -> Self {
+        Self { join: Some(join), ..self }
     }
 
     /// Merges whole replicas into each other, also old copies, and each into itself.
@@ -158,12 +166,19 @@ impl<R: Replica> Check<R> {
     }
 
     /// Searches for a failure. If the environment variable `LAWS_HTML` names a file, its page is written there.
+    /// A pass prints the options that were off, which `cargo test -- --show-output` shows.
     ///
     /// # Panics
     /// With the diagram of the failure, and the call that replays it.
     #[track_caller]
     pub fn run(self) {
+        let off: Vec<&str> = options_off(&self, self.settings).iter().map(|option| option.in_rust).collect();
+        let runs = self.settings.runs;
         report(self.try_run());
+        println!("passed: {}, {runs} schedules", R::Spec::NAME);
+        if !off.is_empty() {
+            println!("These options of `Check` were off: {}.", off.join(", "));
+        }
     }
 
     /// Runs only the schedule of a [saved](crate::Failure::saved) failure, as a regression test.
@@ -210,6 +225,15 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
 
     fn has_clock(&self) -> bool {
         self.set_clock.is_some()
+    }
+
+    fn joins(&self) -> bool {
+        self.join.is_some()
+    }
+
+    fn join(&mut self, _at: usize, first: &R::Update, second: &R::Update) -> Result<R::Update, Fault> {
+        let join = self.join.expect("only a type that joins gets runs with batches");
+        guarded(|| join(first, second))
     }
 
     fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault> {

@@ -2,10 +2,12 @@
 //! and checks their laws. It is not part of the API.
 
 mod guard;
+mod nesting;
 pub(crate) mod schedule;
 mod shrink;
 
 pub use guard::guarded;
+pub use nesting::Nesting;
 pub use schedule::{Action, REPLICAS, Step, draw};
 pub use shrink::shrink;
 

@@ -16,6 +16,8 @@ use crate::subject::Fault;
 const FORMAT: u32 = 1;
 /// The format of a failure that has a setup. A release that would ignore the setup refuses it.
 const FORMAT_WITH_SETUP: u32 = 2;
+/// An earlier release would replay such a failure without its joins, and pass.
+const FORMAT_WITH_JOINS: u32 = 3;
 const MAX_STEPS: usize = 20_000;
 
 /// A shrunk schedule that fails.
@@ -69,7 +71,11 @@ impl Saved<serde_json::Value> {
         setup: Setup,
         steps: &[Step<S::Command>],
     ) -> String {
-        let format = if setup.is_default() { FORMAT } else { FORMAT_WITH_SETUP };
+        let format = match setup.batching {
+            Some(_) => FORMAT_WITH_JOINS,
+            None if setup.is_default() => FORMAT,
+            None => FORMAT_WITH_SETUP,
+        };
         let saved = Saved { format, spec: S::NAME.to_owned(), headline: headline.to_owned(), bound, setup, steps };
         serde_json::to_string(&saved).unwrap_or_else(|why| format!("the commands cannot be saved as JSON: {why}"))
     }
@@ -77,7 +83,7 @@ impl Saved<serde_json::Value> {
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let saved: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))
             .map_err(|why| format!("not a saved failure: {why}"))?;
-        if [FORMAT, FORMAT_WITH_SETUP].contains(&saved.format) {
+        if [FORMAT, FORMAT_WITH_SETUP, FORMAT_WITH_JOINS].contains(&saved.format) {
             Ok(saved)
         } else {
             Err(format!("the saved failure has format {}, which a later release wrote", saved.format))

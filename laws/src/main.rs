@@ -130,6 +130,10 @@ impl Job<'_> {
         outcome?;
         let bound = if max_size.is_some() { ", a bound on size" } else { "" };
         say(format_args!("passed: {}, {runs} schedules with {}{bound}", S::NAME, program.capabilities()));
+        let off = program.options_off(self.settings);
+        if !off.is_empty() {
+            say(format_args!("These flags and operations were off: {}.", off.join(", ")));
+        }
         if program.rejected() > 0 {
             say(format_args!("The program rejected {} commands, which were not tested.", program.rejected()));
         }

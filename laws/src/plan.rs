@@ -5,13 +5,17 @@ use fastrand::Rng;
 use crate::engine::schedule::Drawing;
 use crate::engine::{Abilities, REPLICAS, Step};
 use crate::search::{Bound, Settings};
-use crate::setup::Setup;
+use crate::setup::{Batching, Setup};
 use crate::spec::{Spec, Variety};
 
 /// With a bound on size, one run in so many is long enough to show growth.
 pub(crate) const GROWTH_EVERY: u64 = 25;
 const GROWTH_STEPS: usize = 250;
 const MARATHON_EDITS: usize = 300;
+/// The first seed with streaks. The runs before it find simple bugs sooner.
+const FIRST_STREAKS: u64 = 96;
+/// The sizes to which wide runs grow a container in turn. Implementations often change their layout at a power of two.
+const WIDTHS: [usize; 10] = [20, 40, 75, 20, 40, 150, 20, 40, 75, 300];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
@@ -23,6 +27,10 @@ enum Shape {
     Marathon,
     /// Its own choice of replicas, values and kinds of steps.
     Swarm,
+    /// A few elements, and then streaks of one kind of command.
+    Streaks,
+    /// The same with so many elements.
+    Wide(usize),
 }
 
 impl Shape {
@@ -34,6 +42,8 @@ impl Shape {
             _ if has_bound && seed % GROWTH_EVERY == GROWTH_EVERY - 1 => Self::Mixed(GROWTH_STEPS),
             // The shortest mixed runs come first, for simple bugs. More of them would find little.
             _ if seed >= 24 && seed % 24 < 12 => Self::Swarm,
+            _ if seed >= FIRST_STREAKS && seed % 24 < 15 => Self::Streaks,
+            _ if seed >= FIRST_STREAKS && seed % 24 == 15 => Self::Wide(WIDTHS[(seed / 24) as usize % WIDTHS.len()]),
             _ => Self::Mixed(4 + (seed % 24) as usize),
         }
     }
@@ -48,11 +58,14 @@ pub(crate) struct Plan<C> {
 }
 
 /// What the runs of one search are drawn from.
-pub(crate) struct Planner<'p, S> {
+pub(crate) struct Planner<'p, S: Spec> {
     pub(crate) spec: &'p S,
     pub(crate) settings: Settings,
     pub(crate) abilities: Abilities,
     pub(crate) has_clock: bool,
+    pub(crate) joins: bool,
+    /// The value of a new replica, unless reading it fails.
+    pub(crate) empty: Option<S::Value>,
     /// The values that a swarm run chooses from. `None` stands for the usual ones.
     pub(crate) varieties: &'static [Option<Variety>],
 }
@@ -63,9 +76,20 @@ impl<S: Spec> Planner<'_, S> {
         // The steps have a generator of their own, so that a seed gives the same ones with and without clocks.
         let mut random = Rng::with_seed(!seed);
         let (mut setup, mut variety) = (Setup::default(), None);
-        if shape == Shape::Swarm {
-            variety = self.varieties[random.usize(..self.varieties.len())];
-            setup.replicas = self.replicas(&mut random);
+        match shape {
+            Shape::Swarm | Shape::Streaks => {
+                variety = self.varieties[random.usize(..self.varieties.len())];
+                setup.replicas = self.replicas(&mut random);
+            }
+            Shape::Wide(_) if self.settings.has_wide_values => {
+                // The usual values of a list are at its ends, and a user's specification may know only `Many`.
+                variety = match random.u8(..6) {
+                    0 => None,
+                    1 => Some(Variety::Many),
+                    _ => Some(Variety::Hundreds),
+                };
+            }
+            _ => {}
         }
         let generate = &mut |random: &mut Rng| match variety {
             Some(variety) => self.spec.generate_varied(random, variety),
@@ -77,6 +101,16 @@ impl<S: Spec> Planner<'_, S> {
             Shape::Mixed(length) => drawing.mixed(length),
             Shape::Bursts(edits) => drawing.bursts(edits, None),
             Shape::Marathon => drawing.bursts(MARATHON_EDITS, Some((seed / 125) as usize % REPLICAS)),
+            Shape::Streaks => {
+                drawing.cast(setup.replicas);
+                drawing.fill(random.usize(2..10), &|command| self.may_add(command));
+                drawing.streaks(random.usize(1..3), [3, 5, 10][random.usize(..3)]);
+            }
+            Shape::Wide(width) => {
+                drawing.cast(setup.replicas);
+                drawing.fill(width, &|command| self.may_add(command));
+                drawing.streaks(2, if width <= 40 { width } else { 10 });
+            }
             Shape::Swarm => {
                 drawing.cast(setup.replicas);
                 let common = if variety == Some(Variety::Many) { 40 } else { [0, 0, 4][random.usize(..3)] };
@@ -91,8 +125,16 @@ impl<S: Spec> Planner<'_, S> {
         if self.has_clock && random.bool() {
             setup.skew(&mut random);
         }
+        if self.joins && random.u8(..3) == 0 {
+            setup.batching = Some(Batching::draw(&mut random));
+        }
         let bound = self.settings.bound.filter(|_| matches!(shape, Shape::Mixed(_)) && !has_edges);
         Plan { setup, steps: drawing.finish(), bound }
+    }
+
+    /// Returns whether a command applies to an empty value, as no removal or move does.
+    fn may_add(&self, command: &S::Command) -> bool {
+        self.empty.as_ref().is_none_or(|empty| self.spec.fit(command, empty, 0).is_some())
     }
 
     fn replicas(&self, random: &mut Rng) -> usize {

@@ -12,12 +12,13 @@ use serde_json::value::RawValue;
 
 use crate::diagram::name;
 use crate::program::child::{Child, excerpt};
-use crate::search::{Error, Search, Settings};
-use crate::spec::Spec;
+use crate::search::{Error, Search, Settings, options_off};
+use crate::spec::{Converges, Spec};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
 /// The operations that a program may list, besides `new`, `edit` and `read`.
-const OPTIONAL: [&str; 9] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", SET_CLOCK];
+const OPTIONAL: [&str; 10] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", SET_CLOCK, JOIN];
+const JOIN: &str = "join_updates";
 const SET_CLOCK: &str = "set_wall_clock";
 
 #[derive(Deserialize)]
@@ -68,6 +69,7 @@ pub struct Program {
     child: Child,
     abilities: Abilities,
     has_clock: bool,
+    joins: bool,
     rejected: u64,
 }
 
@@ -79,10 +81,18 @@ impl Program {
     /// [`Error::Unusable`] if it cannot be started, or does not answer as the protocol says.
     pub fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
         let child = Child::start(&command).map_err(Error::Unusable)?;
-        let mut program =
-            Self { command, timeout, child, abilities: Abilities::default(), has_clock: false, rejected: 0 };
+        let mut program = Self {
+            command,
+            timeout,
+            child,
+            abilities: Abilities::default(),
+            has_clock: false,
+            joins: false,
+            rejected: 0,
+        };
         let hello = program.greet().map_err(|fault| fault.message().to_owned());
         program.has_clock = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == SET_CLOCK));
+        program.joins = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == JOIN));
         match hello.and_then(|hello| hello.abilities()) {
             Ok(abilities) => program.abilities = abilities,
             Err(why) => return Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
@@ -100,6 +110,7 @@ impl Program {
             Delivery::AnyOrder => "updates in any order",
         });
         let others = [
+            (self.joins, "joined updates"),
             (merges, "states"),
             (saves, "saving"),
             (compacts, "compaction"),
@@ -111,6 +122,12 @@ impl Program {
             .chain(others.into_iter().filter_map(|(has, name)| has.then_some(name)))
             .collect::<Vec<_>>()
             .join(", ")
+    }
+
+    /// Returns the flags of `dotted-laws` that these settings leave off, and the operations that the program lacks.
+    #[must_use]
+    pub fn options_off(&self, settings: Settings) -> Vec<&'static str> {
+        options_off::<Converges>(self, settings).iter().map(|option| option.for_program).collect()
     }
 
     /// Returns the number of commands that the program has rejected.
@@ -158,19 +175,14 @@ impl Program {
         }
     }
 
-    fn ask(
-        &mut self,
-        op: &str,
-        at: usize,
-        argument: Option<&(impl Serialize + ?Sized)>,
-    ) -> Result<Option<Box<RawValue>>, Fault> {
-        let args = serde_json::to_string(&Vec::from_iter(argument)).map_err(|why| Fault::Broken(why.to_string()))?;
+    fn ask(&mut self, op: &str, at: usize, arguments: &[impl Serialize]) -> Result<Option<Box<RawValue>>, Fault> {
+        let args = serde_json::to_string(arguments).map_err(|why| Fault::Broken(why.to_string()))?;
         self.exchange(&format!(r#"{{"op":"{op}","replica":{at},"args":{args}}}"#), self.timeout)
     }
 
     /// Like [`Self::ask`], for an operation that cannot be rejected.
-    fn call(&mut self, op: &str, at: usize, argument: Option<&RawValue>) -> Result<Box<RawValue>, Fault> {
-        self.ask(op, at, argument)?
+    fn call(&mut self, op: &str, at: usize, arguments: &[&RawValue]) -> Result<Box<RawValue>, Fault> {
+        self.ask(op, at, arguments)?
             .ok_or_else(|| self.child.give_up(format!("the program rejects `{op}`, and may reject only `edit`")))
     }
 
@@ -202,9 +214,17 @@ impl<S: Spec> Subject<S> for Program {
         self.has_clock
     }
 
+    fn joins(&self) -> bool {
+        self.joins
+    }
+
+    fn join(&mut self, at: usize, first: &Self::Update, second: &Self::Update) -> Result<Self::Update, Fault> {
+        self.call(JOIN, at, &[first, second])
+    }
+
     fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault> {
         let time = serde_json::value::to_raw_value(&time).map_err(|why| Fault::Broken(why.to_string()))?;
-        self.call(SET_CLOCK, at, Some(&time)).map(drop)
+        self.call(SET_CLOCK, at, &[&time]).map(drop)
     }
 
     fn reset(&mut self, replicas: usize) -> Result<(), Fault> {
@@ -213,15 +233,15 @@ impl<S: Spec> Subject<S> for Program {
             self.greet()?;
         }
         self.child.clear_log();
-        (0..replicas).try_for_each(|at| self.call("new", at, None).map(drop))
+        (0..replicas).try_for_each(|at| self.call("new", at, &[]).map(drop))
     }
 
     fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault> {
-        self.ask("edit", at, Some(command)).inspect(|update| self.rejected += u64::from(update.is_none()))
+        self.ask("edit", at, &[command]).inspect(|update| self.rejected += u64::from(update.is_none()))
     }
 
     fn read(&mut self, at: usize) -> Result<S::Value, Fault> {
-        let result = self.call("read", at, None)?;
+        let result = self.call("read", at, &[])?;
         let (given, value): (Value, S::Value) = (self.decode("read", &result)?, self.decode("read", &result)?);
         if serde_json::to_value(&value).is_ok_and(|decoded| listed(&decoded) < listed(&given)) {
             return Err(Fault::Violation(format!("{} reads {given}, but a set has each element once", name(at))));
@@ -230,33 +250,33 @@ impl<S: Spec> Subject<S> for Program {
     }
 
     fn apply(&mut self, at: usize, update: &Self::Update) -> Result<(), Fault> {
-        self.call("apply", at, Some(update)).map(drop)
+        self.call("apply", at, &[update]).map(drop)
     }
 
     fn state(&mut self, at: usize) -> Result<Self::State, Fault> {
-        self.call("state", at, None)
+        self.call("state", at, &[])
     }
 
     fn merge(&mut self, at: usize, state: &Self::State) -> Result<(), Fault> {
-        self.call("merge", at, Some(state)).map(drop)
+        self.call("merge", at, &[state]).map(drop)
     }
 
     fn reload(&mut self, at: usize) -> Result<(), Fault> {
-        let saved = self.call("save", at, None)?;
-        self.call("new", at, None)?;
-        self.call("load", at, Some(&saved)).map(drop)
+        let saved = self.call("save", at, &[])?;
+        self.call("new", at, &[])?;
+        self.call("load", at, &[&saved]).map(drop)
     }
 
     fn compact(&mut self, at: usize) -> Result<(), Fault> {
-        self.call("compact", at, None).map(drop)
+        self.call("compact", at, &[]).map(drop)
     }
 
     fn undo(&mut self, at: usize) -> Result<Option<Self::Update>, Fault> {
-        Ok(Some(self.call("undo", at, None)?).filter(|update| update.get() != "null"))
+        Ok(Some(self.call("undo", at, &[])?).filter(|update| update.get() != "null"))
     }
 
     fn size(&mut self, at: usize) -> Result<u64, Fault> {
-        self.call("size", at, None).and_then(|size| self.decode("size", &size))
+        self.call("size", at, &[]).and_then(|size| self.decode("size", &size))
     }
 
     fn log(&mut self) -> String {

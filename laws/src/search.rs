@@ -128,6 +128,9 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
             () if !abilities.merges && abilities.delivery.is_none() => {
                 "the type can neither apply updates nor merge states"
             }
+            () if self.subject.joins() && abilities.delivery.is_none() => {
+                "the type joins updates, but cannot apply them"
+            }
             () if self.settings.bound.is_some() && !abilities.measures => "a bound on size needs the operation `size`",
             () => return Ok(()),
         };
@@ -148,6 +151,9 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
             settings: self.settings,
             abilities: self.subject.abilities(),
             has_clock: self.subject.has_clock(),
+            joins: self.subject.joins(),
+            // A fault here shows again in the first run, with its report.
+            empty: self.subject.reset(REPLICAS).and_then(|()| self.subject.read(0)).ok(),
             varieties: self.varieties(),
         };
         let mut edits = 0;
@@ -175,11 +181,46 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         if !setup.clocks.is_empty() && !self.subject.has_clock() {
             return Err(Error::Unusable("the saved failure needs a type whose clock can be set".to_owned()));
         }
+        if setup.batching.is_some() {
+            if !self.subject.joins() {
+                return Err(Error::Unusable("the saved failure needs a type that can join updates".to_owned()));
+            }
+            // The sync would add to the last batches, and could so hide the failure.
+            let bound = self.settings.bound;
+            self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup.clone(), bound, None))?;
+        }
         schedule::sync(&mut steps, setup.replicas, 0, abilities, false);
         let bound = self.settings.bound;
         let edits = self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup, bound, None))?;
         require_edits(edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
     }
+}
+
+/// A part of a check that its user turns on.
+pub(crate) struct CheckOption {
+    is_on: bool,
+    pub(crate) in_rust: &'static str,
+    pub(crate) for_program: &'static str,
+}
+
+/// Returns the options that a check does not use, so that a pass claims no more than it has shown.
+pub(crate) fn options_off<S: Spec>(subject: &impl Subject<S>, settings: Settings) -> Vec<CheckOption> {
+    let abilities = subject.abilities();
+    let option = |is_on, in_rust, for_program| CheckOption { is_on, in_rust, for_program };
+    let mut options = vec![
+        option(settings.replicas > REPLICAS, "replicas", "--replicas"),
+        option(settings.has_wide_values, "wide_values", "--wide-values"),
+        option(settings.bound.is_some(), "bounded", "--max-size"),
+        option(abilities.delivery.is_some(), "updates", "apply"),
+        option(subject.joins(), "joined_updates", "join_updates"),
+        option(abilities.merges, "states", "state and merge"),
+        option(abilities.saves, "saving", "save and load"),
+        option(abilities.compacts, "compaction", "compact"),
+        option(abilities.undoes, "undo", "undo"),
+        option(subject.has_clock(), "skewed_clocks", "set_wall_clock"),
+    ];
+    options.retain(|option| !option.is_on);
+    options
 }
 
 fn failure<S: Spec>(found: Found<S::Command>, setup: Setup, bound: Option<Bound>, seed: Option<u64>) -> Error {

@@ -1,9 +1,9 @@
-//! What is fixed for a whole run: the number of replicas, and how their clocks go.
+//! What is fixed for a whole run: the number of replicas, how their clocks go, and whether updates are joined.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::engine::REPLICAS;
+use crate::engine::{Nesting, REPLICAS};
 
 /// The most replicas in a run. A sync takes the square of this in steps.
 pub(crate) const MAX_REPLICAS: usize = 16;
@@ -41,17 +41,35 @@ impl Clock {
     }
 }
 
+/// The way in which a run joins updates. Those for one replica wait until there are enough, or until it takes another step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batching {
+    pub(crate) size: u8,
+    pub(crate) nesting: Nesting,
+    /// Whether updates arrive again if the type allows that. It makes batches overlap, but repairs what a join has lost.
+    pub(crate) repeats: bool,
+}
+
+impl Batching {
+    pub(crate) fn draw(random: &mut Rng) -> Self {
+        let size = [2, 2, 3, 4, 8, 32][random.usize(..6)];
+        Self { size, nesting: Nesting::ALL[random.usize(..Nesting::ALL.len())], repeats: random.bool() }
+    }
+}
+
 /// The replicas of a run. It is saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Setup {
     pub(crate) replicas: usize,
     /// The clocks of the first replicas. Those of the others are right.
     pub(crate) clocks: Vec<Clock>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batching: Option<Batching>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { replicas: REPLICAS, clocks: Vec::new() }
+        Self { replicas: REPLICAS, clocks: Vec::new(), batching: None }
     }
 }
 
@@ -72,7 +90,10 @@ impl Setup {
     pub(crate) fn simpler(&self, named: usize) -> Vec<Self> {
         let mut simpler = Vec::new();
         if named < self.replicas {
-            simpler.push(Self { replicas: named, clocks: self.clocks.iter().copied().take(named).collect() });
+            simpler.push(Self { replicas: named, clocks: self.clocks.iter().copied().take(named).collect(), ..*self });
+        }
+        if self.batching.is_some() {
+            simpler.push(Self { batching: None, ..self.clone() });
         }
         for at in 0..self.clocks.len() {
             let mut other = self.clone();

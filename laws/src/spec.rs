@@ -42,6 +42,8 @@ pub enum Variety {
     Prefixes,
     /// Empty keys, separators, characters beyond the Basic Multilingual Plane, and numbers of 32 bits or more.
     Unusual,
+    /// Hundreds of keys or elements, or children of one node. The run starts by adding up to 300.
+    Hundreds,
 }
 
 /// The commands and values of a type. Without [`Self::check`], replicas need only converge.

@@ -59,6 +59,11 @@ pub(crate) trait Subject<S: Spec> {
 
     fn has_clock(&self) -> bool;
 
+    fn joins(&self) -> bool;
+
+    /// Joins two updates that are on their way to a replica.
+    fn join(&mut self, at: usize, first: &Self::Update, second: &Self::Update) -> Result<Self::Update, Fault>;
+
     /// Sets a replica's wall clock, in milliseconds since 1970.
     fn set_clock(&mut self, at: usize, time: u64) -> Result<(), Fault>;
 

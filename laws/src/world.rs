@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::diagram::{Row, name};
-use crate::engine::{self, Action, Step};
+use crate::engine::{self, Action, Nesting, Step};
 use crate::history::{EDITS, Edit, History, View};
 use crate::search::Bound;
 use crate::setup::Setup;
@@ -44,6 +44,8 @@ struct World<'w, S: Spec, T: Subject<S>> {
     sites: Vec<Site<S::Value>>,
     events: Vec<Event<T::Update>>,
     edits: Vec<Edit<S>>,
+    /// For each replica, the events whose updates wait to be joined and applied.
+    batches: Vec<Vec<usize>>,
     /// The numbers of events, and the states that were set aside with their sources and rows, by label.
     labels: BTreeMap<usize, usize>,
     states: BTreeMap<usize, (T::State, View, usize, usize)>,
@@ -78,6 +80,7 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
         sites,
         events,
         edits,
+        batches: vec![Vec::new(); setup.replicas],
         labels,
         states,
         unspecified,
@@ -98,10 +101,18 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
 impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
     fn step(&mut self, at: usize, action: &Action<S::Command>) -> Result<bool, Fault> {
         let rows = self.rows.len();
-        self.take(at, action).map(|()| self.rows.len() > rows)
+        let waiting = self.batches[at].len();
+        match action {
+            Action::Apply(_) => {}
+            Action::Compact => self.apply_all_batches()?,
+            _ => self.apply_batch(at)?,
+        }
+        self.take(at, action)?;
+        Ok(self.rows.len() > rows || self.batches[at].len() > waiting)
     }
 
     fn finish(&mut self) -> Result<(), Fault> {
+        self.apply_all_batches()?;
         (0..self.setup.replicas)
             .try_for_each(|at| if self.is_closed(self.sites[at].view) { self.specify(at) } else { Ok(()) })
     }
@@ -146,7 +157,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             Action::Edit(..) | Action::Undo(_) if self.events.len() == EDITS => Ok(()),
             Action::Edit(label, command) => self.edit(at, *label, command),
             Action::Undo(label) => self.undo(at, *label),
-            Action::Apply(label) => self.labels.get(label).copied().map_or(Ok(()), |number| self.apply(at, number)),
+            Action::Apply(label) => self.labels.get(label).copied().map_or(Ok(()), |number| self.deliver(at, number)),
             Action::Merge(from) if self.is_closed(self.sites[*from].view) => {
                 self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)))?;
                 let state = self.subject.state(*from)?;
@@ -222,24 +233,50 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         self.settle(at, past.with(number), "")
     }
 
-    fn apply(&mut self, at: usize, number: usize) -> Result<(), Fault> {
-        let (Event { replica, past, row, .. }, view) = (&self.events[number], self.sites[at].view);
-        let is_repeated = view.has(number);
+    /// Returns the events that a replica has once it has applied its batch.
+    fn view_with_batch(&self, at: usize) -> View {
+        self.batches[at].iter().fold(self.sites[at].view, |view, number| view.with(*number))
+    }
+
+    /// Adds an update to a replica's batch, if the type can take it now. Without joins, each batch has one update.
+    fn deliver(&mut self, at: usize, number: usize) -> Result<(), Fault> {
+        let view = self.view_with_batch(at);
+        let batching = self.setup.batching;
         let is_allowed = match self.abilities.delivery {
-            Some(Delivery::Causal) => !is_repeated && view.covers(*past),
-            Some(Delivery::ExactlyOnce) => !is_repeated,
-            _ => !self.stable.has(number),
+            Some(Delivery::Causal) => !view.has(number) && view.covers(self.events[number].past),
+            Some(Delivery::AnyOrder) if batching.is_none_or(|it| it.repeats) => !self.stable.has(number),
+            _ => !view.has(number),
         };
-        if !is_allowed {
-            return Ok(());
+        if is_allowed {
+            self.batches[at].push(number);
         }
-        self.begin(
-            at,
-            Some(*replica),
-            format!("{} <- update of step {row}{}", name(at), if is_repeated { ", again" } else { "" }),
-        )?;
-        self.subject.apply(at, &self.events[number].update)?;
-        self.settle(at, view.with(number), "applying an update a second time")
+        let is_full = batching.is_none_or(|it| self.batches[at].len() >= it.size.into());
+        if is_full { self.apply_batch(at) } else { Ok(()) }
+    }
+
+    fn apply_all_batches(&mut self) -> Result<(), Fault> {
+        (0..self.setup.replicas).try_for_each(|at| self.apply_batch(at))
+    }
+
+    fn apply_batch(&mut self, at: usize) -> Result<(), Fault> {
+        let view = self.view_with_batch(at);
+        let batch = std::mem::take(&mut self.batches[at]);
+        let Some(&last) = batch.last() else { return Ok(()) };
+        let nesting = self.setup.batching.map_or(Nesting::Left, |it| it.nesting);
+        let rows: Vec<String> = batch.iter().map(|number| self.events[*number].row.to_string()).collect();
+        let bracketed =
+            nesting.join(&Vec::from_iter(&rows), &mut |first, second| Ok::<_, Fault>(format!("({first} {second})")))?;
+        let updates = match bracketed {
+            Some(rows) => format!("updates of steps {rows}, joined"),
+            None => format!("update of step {}", rows[0]),
+        };
+        let again = if view == self.sites[at].view { ", again" } else { "" };
+        self.begin(at, Some(self.events[last].replica), format!("{} <- {updates}{again}", name(at)))?;
+
+        let updates: Vec<&T::Update> = batch.iter().map(|number| &self.events[*number].update).collect();
+        let joined = nesting.join(&updates, &mut |first, second| self.subject.join(at, first, second))?;
+        self.subject.apply(at, joined.as_ref().unwrap_or(updates[0]))?;
+        self.settle(at, view, "applying an update a second time")
     }
 
     /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ::laws::Row;
-use ::laws::engine::{self, Action, Fault, REPLICAS};
+use ::laws::engine::{self, Action, Fault, Nesting, REPLICAS};
 
 use super::erased::{AnySubject, Command, Delta, State};
 use super::schedule::{Mode, Step, Timed, simpler};
@@ -299,12 +299,11 @@ impl<'s> World<'s> {
             let order: Vec<usize> = if backwards { missing.into_iter().rev().collect() } else { missing };
             *deliveries = order.iter().map(|event| Step::Deliver { to: at, event: *event }).collect();
             let news: Vec<&Rc<Delta<'s>>> = order.into_iter().map(|id| &self.deltas[id]).collect();
-            let grouped = news
-                .split_first()
-                .and_then(|(first, rest)| rest.iter().try_fold((*first).clone(), |group, delta| group.group(delta)));
+            let nesting = Nesting::ALL[at % Nesting::ALL.len()];
+            let grouped = nesting.join(&news, &mut |first, second| first.group(second).ok_or("the type has no groups"));
             let mut by_group = replica.state.clone();
             news.into_iter().for_each(|delta| replica.state.apply(delta));
-            if let Some(group) = grouped {
+            if let Ok(Some(group)) = grouped {
                 by_group.apply(&group);
                 if !by_group.same(&replica.state) {
                     return Err("grouped and single deltas give different states".to_owned());

@@ -2,6 +2,7 @@
 //!
 //! A step names an earlier one by its label, so any step can be left out. One that does not apply is skipped.
 
+mod streaks;
 mod swarm;
 
 use fastrand::Rng;

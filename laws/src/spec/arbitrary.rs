@@ -74,7 +74,7 @@ where
     fn generate_varied(&self, random: &mut Rng, variety: Variety) -> C {
         match variety {
             Variety::Few => draw(random, 2),
-            Variety::Many => draw(random, 64),
+            Variety::Many | Variety::Hundreds => draw(random, 64),
             Variety::Prefixes | Variety::Unusual => self.generate(random),
         }
     }

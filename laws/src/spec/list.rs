@@ -131,6 +131,10 @@ macro_rules! list {
                     (Variety::Few, ListCommand::Remove(_)) => ListCommand::Remove(random.usize(..2)),
                     (Variety::Many, ListCommand::Insert(_, drawn)) => ListCommand::Insert(random.usize(..64), drawn),
                     (Variety::Many, ListCommand::Remove(_)) => ListCommand::Remove(random.usize(..64)),
+                    (Variety::Hundreds, ListCommand::Insert(_, drawn)) => {
+                        ListCommand::Insert(random.usize(..END), drawn)
+                    }
+                    (Variety::Hundreds, ListCommand::Remove(_)) => ListCommand::Remove(random.usize(..END)),
                     (Variety::Unusual, ListCommand::Insert(index, _)) if random.bool() => {
                         ListCommand::Insert(index, ASTRAL)
                     }

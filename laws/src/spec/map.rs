@@ -24,6 +24,7 @@ fn varied_key(random: &mut Rng, variety: Variety) -> String {
     match variety {
         Variety::Few => KEYS[0].to_owned(),
         Variety::Many => format!("k{}", random.u8(..40)),
+        Variety::Hundreds => format!("k{}", random.u16(..2_000)),
         Variety::Prefixes => [KEYS[0], KEYS[0], LONGER_KEY, LONGER_KEY, KEYS[1]][random.usize(..5)].to_owned(),
         Variety::Unusual => UNUSUAL_KEYS[random.usize(..UNUSUAL_KEYS.len())].to_owned(),
     }

@@ -15,6 +15,7 @@ fn element(random: &mut Rng, variety: Variety) -> u32 {
     match variety {
         Variety::Few => 0,
         Variety::Many => random.u32(..100),
+        Variety::Hundreds => random.u32(..2_000),
         Variety::Prefixes => [1, 10, 100][random.usize(..3)],
         // The first three are the same in their low bits.
         Variety::Unusual => [0, 1 << 8, 1 << 16, 1 << 31, u32::MAX][random.usize(..5)],

@@ -249,6 +249,13 @@ impl Spec for Tree {
             }
             (Variety::Many, TreeCommand::Remove(_)) => TreeCommand::Remove(random.u32(..32)),
             (Variety::Many, TreeCommand::Write(..)) => TreeCommand::Write(random.u32(..32), 0),
+            // The first node and the top level get all the children.
+            (Variety::Hundreds, TreeCommand::Insert(_, parent, _)) => {
+                TreeCommand::Insert(0, parent.and(Some(0)), random.usize(..300))
+            }
+            (Variety::Hundreds, TreeCommand::Move(_, parent, _)) => {
+                TreeCommand::Move(random.u32(..300), parent.and(Some(0)), random.usize(..300))
+            }
             (_, usual) => usual,
         }
     }

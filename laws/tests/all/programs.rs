@@ -226,7 +226,14 @@ fn readme_javascript_counter_passes_only_with_exactly_once_delivery() {
             &["node", "--input-type=module", "-e", program],
         )
     };
-    assert_says(run(program), 0, &["updates exactly once"]);
+    assert_says(
+        run(program),
+        0,
+        &["updates exactly once", "were off: --replicas, --wide-values, --max-size, join_updates"],
+    );
+    let joining = |sum| program.replace("read()", &format!("join_updates(a, b) {{ return {sum}; }} read()"));
+    assert_says(run(&joining("a + b")), 0, &["joined updates", "--max-size, state"]);
+    assert_says(run(&joining("Math.max(a, b)")), 1, &["updates of steps", "joined"]);
     assert_says(run(&program.replace("exactly-once", "any-order")), 1, &["a second time"]);
 }
 

@@ -130,7 +130,7 @@ impl<C: Clone> Drawing<'_, C> {
     }
 
     /// Appends a sync, whose updates later syncs need not deliver again.
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         self.sync();
         self.synced = self.steps.len();
     }
@@ -141,7 +141,7 @@ impl<C: Clone> Drawing<'_, C> {
         }
     }
 
-    fn label(&mut self) -> usize {
+    pub(super) fn label(&mut self) -> usize {
         self.labels.next().unwrap_or_default()
     }
 
