@@ -184,26 +184,56 @@ pub mod service {
     pub use crate::{
         application::{Application, Ask, Next, Service, Step},
         coverage::Sweep,
+        id::{Cell, Dot, Entry},
         model::place::{CellId, CellKind},
-        operation::{Answer, ByteString, Failure, Found, Operation, Read, Request, Write, Written},
+        operation::{Answer, ByteString, Failure, Found, Observed, Operation, Read, Request, Write, Written},
         partition::Keys,
         partition::procedure::{Mapped, Procedures},
-        quorum::{Quorum, QuorumKind},
+        quorum::{Locality, Quorum, QuorumKind, Receipt},
         record::CellState,
     };
+
+    /// Functions that read the entries of a cell as values.
+    pub mod reading {
+        #[doc(inline)]
+        pub use crdt::reading::{Sibling, is_present, siblings, tallies, winner};
+    }
 }
 
 /// The items that a driver runs nodes with: the two state machines, their identities, and storage.
+///
+/// A driver owns a [`Core`] and a [`Cluster`], gives them events, and performs the actions that they return.
+/// `examples/seats` has a complete one on tokio, which uses only this module and [`service`].
+///
+/// | When | The driver |
+/// |---|---|
+/// | the node starts | stores its [next](Incarnation::next) incarnation. It then creates both machines from its stored records and [`Members`], and calls [`Cluster::start`] |
+/// | it has [yet to join](Members::are_yet_to_join) | connects to any member, and calls [`Cluster::linked`] |
+/// | [`TICK_MS`] have passed | gives the core [`Event::Tick`] |
+/// | [`HEARTBEAT_MS`] have passed | calls [`Cluster::tick`] |
+/// | a peer sends a [`Message`] or [`Gossip`] | gives the core [`Event::Peer`], or calls [`Cluster::receive`] |
+/// | a client sends a request | gives the core [`Event::Client`], and later gets an [`Action::Answer`] with the same id |
+/// | the core returns [`Action::Write`] | applies the [`Batch`] to its [`Store`] at once, and reports [`Event::Flushed`] when it is on disk |
+/// | the core returns [`Action::Filled`] or [`Action::Dropped`] | calls [`Cluster::set_filled`] |
+/// | the cluster returns [`ClusterAction::View`] | stores the member list, and gives the core [`Event::View`] |
+/// | either asks for a new incarnation | stores it, and gives the core [`Event::Reincarnate`] |
+///
+/// The network may lose, repeat and reorder messages. The disk must write each batch atomically, and in order.
 pub mod driver {
     #[doc(inline)]
     pub use crate::{
         cluster::Cluster,
         cluster::interface::{ClusterAction, Gossip},
-        core::{Action, Core, Event, Now, RequestId, Settings, TICK_MS},
-        error::StoreError,
-        id::{Actor, Incarnation, NodeId, PARTITIONS, PartitionId},
-        layout::{DEFAULT_REPLICAS, Member, PartitionSet, View},
+        cluster_metadata::Decisions,
+        core::{Action, Core, Durability, Event, MergeReport, Now, RequestId, RetryPolicy, Settings, TICK_MS},
+        detector::HEARTBEAT_MS,
+        error::{DAMAGED, StoreError},
+        id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS},
+        layout::{
+            DEFAULT_REPLICAS, Layout, LayoutChange, Member, Members, PartitionSet, Presence, Proposal, Replicas, View,
+        },
         message::Message,
-        store::{Batch, MemoryStore, Store},
+        placement::{Plan, Role},
+        store::{Batch, BatchSeq, MemoryStore, Store, Visit},
     };
 }

@@ -17,7 +17,7 @@ pub(crate) const MODELS: &str = "--test models";
 /// With all their seeds, these take longer to run unoptimized than to optimize.
 pub(crate) const LARGE: &str = "--test all --test guarantees --test memory --test parts --test simulation";
 pub(crate) const SMALL: &str =
-    "--lib --bins --example leaderboard --test cost --test format --test no_heap --test source_rules";
+    "--lib --bins --example leaderboard --example seats --test cost --test format --test no_heap --test source_rules";
 
 pub(crate) const EXHAUSTIVE: &str = "exhaustive:";
 pub(crate) const FINDINGS: &str = "findings:";

@@ -372,7 +372,7 @@ fn long_tier_names_every_test_program() {
 fn server_and_test_drivers_take_their_features_from_one_function() {
     let switches = ["use_wal", "log_splices", "send_patches", "send_digests", "set_moves_keys"];
     // The first only checks that partitions load, and the second has an example of the plainest driver.
-    let without_features = ["server/src/serve/recovery.rs", "replica/src/lib.rs"];
+    let without_features = ["server/src/serve/recovery.rs", "replica/src/lib.rs", "replica/examples/seats/node.rs"];
     for (path, text) in ["replica", "server", "tests"].into_iter().flat_map(|folder| files(folder, "rs")) {
         if path.starts_with("replica/src/core") || without_features.iter().any(|it| path.ends_with(it)) {
             continue;

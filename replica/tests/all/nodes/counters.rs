@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Answer, Capabilities, CellId, CellState, Failure, Keys, Observed, Operation, Procedures, Settings, Write};
+use replica::{
+    Answer, Capabilities, CellId, CellState, Failure, Keys, Observed, Operation, Procedures, Settings, Write,
+};
 
 use crate::nodes::support::{Nodes, request};
 
