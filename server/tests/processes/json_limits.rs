@@ -105,6 +105,41 @@ fn pattern_matches_or_is_refused() {
     }
 }
 
+#[test]
+fn no_command_writes_with_a_malformed_pattern() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    let document = json!(["(", 1, true, [2]]);
+    set(&mut client, &document);
+    for filter in ["!(@ =~ '(')", "!match(@.no, '[a')", "@ || search(@, 'a)')", "!@[?@ =~ '(']", "!(@ =~ $[0])"] {
+        let path = format!("$[?{filter}]");
+        for command in COMMANDS {
+            let reply = run(&mut client, command, &path, &json!(7));
+            assert_eq!(client.run("JSON.GET k"), document.to_string(), "{command} {path}");
+            assert!(!command.contains("DEL") || reply.contains("cannot use the regular expression"), "{reply}");
+        }
+    }
+}
+
+#[test]
+fn repeated_selection_is_read_each_time_and_written_once() {
+    let node = in_memory(&["--command-memory-bytes", "8mb", "--lua-time-limit", "60000"]);
+    let mut client = node.client();
+    set(&mut client, &json!([[[1]], 5]));
+    for (command, expected) in [
+        ("JSON.GET k $[1,-1]", "[5,5]"),
+        ("JSON.GET k $[0,0][0][*,0:1]", "[1,1,1,1]"),
+        ("JSON.GET k $..*..*", "[[1],1,1]"),
+        ("JSON.NUMINCRBY k $[1,-1] 1", "[6]"),
+        ("JSON.DEL k $[0,?count(@[0,0])==2]", "1"),
+        ("JSON.GET k", "[6]"),
+    ] {
+        assert_eq!(client.run(command), expected, "{command}");
+    }
+    set(&mut client, &(0..60).fold(json!(1), |inner, _| json!([inner])));
+    assert!(client.run(&format!("JSON.GET k ${}", "[0,0]".repeat(60))).contains("command-memory-bytes"));
+}
+
 fn random_path(rng: &mut fastrand::Rng, depth: u8) -> String {
     let pick =
         |rng: &mut fastrand::Rng, all: &'static str| rng.choice(all.split(' ').collect::<Vec<_>>()).unwrap_or_default();

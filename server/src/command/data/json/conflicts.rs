@@ -43,7 +43,7 @@ pub(super) fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
         |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
     let places = match arguments.len() {
         2 => document.hub.paths_with_conflicts(),
-        _ => path.find(root, node)?.into_iter().filter(is_shown).map(|(place, _)| place).collect(),
+        _ => path.places(root, node)?.into_iter().filter(is_shown).map(|(place, _)| place).collect(),
     };
     let describe = |place: &[_], value: Value| {
         Reply::map([

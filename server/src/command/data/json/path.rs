@@ -1,6 +1,7 @@
 //! Paths into a document: JSONPath, which starts with `$`, and RedisJSON's legacy form, which does not.
 
 mod parser;
+mod patterns;
 mod query;
 mod regex;
 
@@ -10,7 +11,7 @@ use std::time::Instant;
 use crdt::{Json, List, PathSegment};
 
 use crate::command::data::json::meter::{Meter, place_bytes};
-use crate::command::data::json::path::query::{Query, Segment};
+use crate::command::data::json::path::query::{Purpose, Query, Segment};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
@@ -140,25 +141,34 @@ impl Path {
         Meter::new(self.parsed_at, node)
     }
 
-    /// Returns the selected values in order, each once.
+    /// Returns the selected values in order, each as often as it is selected.
     pub(super) fn values<'j>(&'j self, root: &'j Json, node: &Node) -> Result<Vec<&'j Json>, Reply> {
         Ok(match &self.form {
             Form::Singular(selectors) => Vec::from_iter(follow(selectors, root).map(|(_, json)| json)),
             Form::Query(segments) => {
-                Query::new(root, &self.meter(node)).find(segments, root)?.iter().map(|it| it.json).collect()
+                Query::run(segments, root, Purpose::Read, &self.meter(node))?.iter().map(|it| it.json).collect()
             }
         })
     }
 
     /// As [`Self::values`], with the place of each.
+    pub(super) fn places<'j>(&'j self, root: &'j Json, node: &Node) -> Result<Vec<(Place, &'j Json)>, Reply> {
+        self.select(root, Purpose::Read, node)
+    }
+
+    /// Returns the places that a write edits, each once, with their values.
     pub(super) fn find<'j>(&'j self, root: &'j Json, node: &Node) -> Result<Vec<(Place, &'j Json)>, Reply> {
+        self.select(root, Purpose::Write, node)
+    }
+
+    fn select<'j>(&'j self, root: &'j Json, purpose: Purpose, node: &Node) -> Result<Vec<(Place, &'j Json)>, Reply> {
         let segments = match &self.form {
             Form::Singular(selectors) => return Ok(Vec::from_iter(follow(selectors, root))),
             Form::Query(segments) => segments,
         };
         let meter = self.meter(node);
         let mut found = Vec::new();
-        for reached in Query::new(root, &meter).find(segments, root)? {
+        for reached in Query::run(segments, root, purpose, &meter)? {
             let place = reached.place();
             // The plan of the edits holds a copy.
             meter.charge(2 * place_bytes(&place))?;

@@ -10,12 +10,15 @@ use serde_json::Value;
 
 use crate::command::data::json::meter::Meter;
 use crate::command::data::json::path::Place;
+use crate::command::data::json::path::patterns::literal_patterns;
 use crate::command::data::json::path::regex::{Extent, Regex};
 use crate::resp::Reply;
 
 /// One evaluation keeps up to this many compiled patterns, and no more once they have this size.
 const MAX_REGEXES: usize = 16;
 const MAX_REGEXES_BYTES: usize = 16 * 1024 * 1024;
+/// The memory of a selected value, with a share of its parents.
+const REPEAT_BYTES: usize = 256;
 
 pub(super) struct Segment {
     /// Whether the selectors apply to every value below too.
@@ -78,9 +81,20 @@ impl<'j> Reached<'j> {
     }
 }
 
-/// The values that one segment selects. A value that was visited or selected twice would multiply the work.
+/// The use that a command makes of the values of a path.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// As in RFC 9535, a value appears as often as it is selected, and a malformed pattern matches nothing.
+    #[default]
+    Read,
+    /// Each value is edited once. A malformed pattern is an error, because its negation would select everything.
+    Write,
+}
+
+/// The values that one segment selects.
 #[derive(Default)]
 struct Selection<'j> {
+    purpose: Purpose,
     values: Vec<Rc<Reached<'j>>>,
     selected: HashSet<*const Json>,
     visited: HashSet<*const Json>,
@@ -97,6 +111,7 @@ struct Summary<'j> {
 /// One evaluation.
 pub(super) struct Query<'j, 'm> {
     root: &'j Json,
+    purpose: Purpose,
     meter: &'m Meter,
     regexes: HashMap<(String, Extent), Option<Regex>>,
     /// The results of the paths from the root, which are the same for every tested value.
@@ -154,15 +169,34 @@ fn length(value: Value) -> Option<Value> {
 }
 
 impl<'j, 'm> Query<'j, 'm> {
-    pub(super) fn new(root: &'j Json, meter: &'m Meter) -> Self {
-        Self { root, meter, regexes: HashMap::new(), absolute_paths: HashMap::new() }
+    /// Returns the values that a path selects.
+    pub(super) fn run(
+        segments: &'j [Segment],
+        root: &'j Json,
+        purpose: Purpose,
+        meter: &'m Meter,
+    ) -> Result<Vec<Rc<Reached<'j>>>, Reply> {
+        let mut query = Self { root, purpose, meter, regexes: HashMap::new(), absolute_paths: HashMap::new() };
+        if purpose == Purpose::Write {
+            // The evaluation may never reach a pattern.
+            for (pattern, extent) in literal_patterns(segments) {
+                meter.check_time()?;
+                query.regex(pattern.to_owned(), extent)?;
+            }
+        }
+        query.find(segments, root, purpose)
     }
 
     /// Returns the values that segments select below `start`.
-    pub(super) fn find(&mut self, segments: &'j [Segment], start: &'j Json) -> Result<Vec<Rc<Reached<'j>>>, Reply> {
+    fn find(
+        &mut self,
+        segments: &'j [Segment],
+        start: &'j Json,
+        purpose: Purpose,
+    ) -> Result<Vec<Rc<Reached<'j>>>, Reply> {
         let mut found = vec![Rc::new(Reached { json: start, parent: None })];
         for segment in segments {
-            let mut selection = Selection::default();
+            let mut selection = Selection { purpose, ..Selection::default() };
             for reached in &found {
                 self.apply(segment, reached, &mut selection)?;
             }
@@ -178,13 +212,18 @@ impl<'j, 'm> Query<'j, 'm> {
         selection: &mut Selection<'j>,
     ) -> Result<(), Reply> {
         let is_container = at.json.is_object() || at.json.is_array();
-        if !is_container || (segment.descends && !selection.visited.insert(at.json)) {
+        let keeps_repeats = selection.purpose == Purpose::Read;
+        if !is_container || (segment.descends && !keeps_repeats && !selection.visited.insert(at.json)) {
             return Ok(());
         }
         for selector in &segment.selectors {
             self.meter.check_time()?;
             for (edge, inner) in self.select(selector, at.json)? {
                 if selection.selected.insert(inner) {
+                    selection.values.push(at.child(edge, inner));
+                } else if keeps_repeats {
+                    // The size of the document is no bound on repeats.
+                    self.meter.charge(REPEAT_BYTES)?;
                     selection.values.push(at.child(edge, inner));
                 }
             }
@@ -250,18 +289,20 @@ impl<'j, 'm> Query<'j, 'm> {
     }
 
     fn is_match(&mut self, text: &str, pattern: String, extent: Extent) -> Result<bool, Reply> {
+        let meter = self.meter;
+        self.regex(pattern, extent)?.map_or(Ok(false), |regex| regex.is_match(text, meter))
+    }
+
+    fn regex(&mut self, pattern: String, extent: Extent) -> Result<Option<&mut Regex>, Reply> {
         let entry = (pattern, extent);
         if !self.regexes.contains_key(&entry) {
             let bytes: usize = self.regexes.values().flatten().map(Regex::compiled_bytes).sum();
             if self.regexes.len() >= MAX_REGEXES || bytes > MAX_REGEXES_BYTES {
                 self.regexes.clear();
             }
-            self.regexes.insert(entry.clone(), Regex::new(&entry.0, extent)?);
+            self.regexes.insert(entry.clone(), Regex::new(&entry.0, extent, self.purpose)?);
         }
-        match self.regexes.get_mut(&entry) {
-            Some(Some(regex)) => regex.is_match(text, self.meter),
-            _ => Ok(false),
-        }
+        Ok(self.regexes.get_mut(&entry).and_then(Option::as_mut))
     }
 
     fn summary(&mut self, term: &'j Term, json: &'j Json) -> Result<Summary<'j>, Reply> {
@@ -269,7 +310,8 @@ impl<'j, 'm> Query<'j, 'm> {
         if let Some(known) = self.absolute_paths.get(&ptr::from_ref(term)) {
             return Ok(*known);
         }
-        let found = self.find(segments, if *is_absolute { self.root } else { json })?;
+        // A filter only reads, so it selects the same values for every command.
+        let found = self.find(segments, if *is_absolute { self.root } else { json }, Purpose::Read)?;
         let summary =
             Summary { count: found.len(), only: if let [only] = &found[..] { Some(only.json) } else { None } };
         if *is_absolute {

@@ -10,6 +10,7 @@ use regex_syntax::ast::ErrorKind;
 use regex_syntax::hir::{Hir, Look};
 
 use crate::command::data::json::meter::Meter;
+use crate::command::data::json::path::query::Purpose;
 use crate::resp::Reply;
 
 const MAX_PATTERN_BYTES: usize = 4 * 1024;
@@ -48,8 +49,8 @@ fn is_malformed(kind: &ErrorKind) -> bool {
 }
 
 impl Regex {
-    /// Compiles a pattern. Returns `None` for a malformed one, which matches nothing (RFC 9535, 2.4.6).
-    pub(super) fn new(pattern: &str, extent: Extent) -> Result<Option<Self>, Reply> {
+    /// Compiles a pattern. For a read it returns `None` for a malformed one, which matches nothing (RFC 9535, 2.4.6).
+    pub(super) fn new(pattern: &str, extent: Extent, purpose: Purpose) -> Result<Option<Self>, Reply> {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(refused(format!("it is longer than {MAX_PATTERN_BYTES} bytes")));
         }
@@ -58,7 +59,8 @@ impl Regex {
             Err(regex_syntax::Error::Parse(why)) => {
                 // Other dialects have no nested classes, and accept `[[]`.
                 let has_open_class = *why.kind() == ErrorKind::ClassUnclosed && !pattern.contains(']');
-                return if has_open_class || is_malformed(why.kind()) { Ok(None) } else { Err(refused(why.kind())) };
+                let matches_nothing = purpose == Purpose::Read && (has_open_class || is_malformed(why.kind()));
+                return if matches_nothing { Ok(None) } else { Err(refused(why.kind())) };
             }
             Err(regex_syntax::Error::Translate(why)) => return Err(refused(why.kind())),
             Err(why) => return Err(refused(why)),
