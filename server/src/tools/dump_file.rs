@@ -35,6 +35,15 @@ pub(super) struct TempServer {
     folder: TempDir,
 }
 
+impl TempServer {
+    /// Returns whether the AOF ends inside a command or a transaction. The server loads the rest, and says so only in its log.
+    pub(super) fn was_truncated(&self) -> Result<bool, Error> {
+        let path = self.folder.path().join("log");
+        let log = std::fs::read(&path).map_err(|why| Error::File(path, why))?;
+        Ok(String::from_utf8_lossy(&log).contains("aof-load-truncated"))
+    }
+}
+
 impl Drop for TempServer {
     fn drop(&mut self) {
         for process in self.watchdog.iter_mut().chain([&mut self.server]) {

@@ -81,12 +81,15 @@ impl FromStr for Origin {
 /// [`Error::NotAllTaken`] if keys were rejected, and [`Error::NotWell`] if something was skipped or changed.
 pub fn import(options: &ImportOptions) -> Result<(), Error> {
     match &options.from {
-        Origin::Server(address) => import_from(address, options),
+        Origin::Server(address) => {
+            let (to, outcome) = copy_server(address, options)?;
+            options.finish(to, outcome)
+        }
         Origin::Files(path) if options.follow => {
             Err(Error::Setting(path.display().to_string(), "--follow needs a running Redis".to_owned()))
         }
         Origin::Files(path) if path.extension().is_some_and(|ending| ending == "rdb") => import_snapshot(path, options),
-        Origin::Files(path) => import_from(&dump_file::load(path)?.address, options),
+        Origin::Files(path) => import_loaded(&dump_file::load(path)?, path, options),
     }
 }
 
@@ -125,7 +128,7 @@ fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
         Ok(()) => {}
         Err(unknown @ Unreadable::Unknown(_)) => {
             let loaded = dump_file::load(path).map_err(|why| Error::NotWell(format!("{unknown}; {why}")))?;
-            return import_from(&loaded.address, options);
+            return import_loaded(&loaded, path, options);
         }
         Err(why) => return Err(Error::Setting(name, why.to_string())),
     }
@@ -134,7 +137,17 @@ fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
     options.finish(to, outcome)
 }
 
-fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
+/// Imports the files at a path, which a temporary server has loaded.
+fn import_loaded(loaded: &dump_file::TempServer, path: &Path, options: &ImportOptions) -> Result<(), Error> {
+    let (to, mut outcome) = copy_server(&loaded.address, options)?;
+    if loaded.was_truncated()? {
+        let loss = "the AOF is truncated inside a command or transaction, so that write and any later ones are missing";
+        outcome.losses.add(loss, path.display().to_string());
+    }
+    options.finish(to, outcome)
+}
+
+fn copy_server(address: &Address, options: &ImportOptions) -> Result<(ServerSink, Outcome), Error> {
     // The target's TLS flags are the defaults for a source that uses TLS.
     let shared = if address.uses_tls() { options.to.trust.clone() } else { Trust::default() };
     let trust = Trust {
@@ -161,7 +174,7 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
         false => copy(&mut from, selection, &mut to)?,
     };
     note_other_masters(&mut from, &mut outcome.losses);
-    options.finish(to, outcome)
+    Ok((to, outcome))
 }
 
 /// Records the nodes of a Redis Cluster whose keys a copy from this one does not reach.

@@ -213,6 +213,15 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     assert!(why.contains("version 42") && why.contains("redis-server cannot load it"), "{why}");
     assert!(error_of(&import("absent.rdb", &[])).contains("cannot be read"));
     assert!(error_of(&import(".", &[])).contains("no .manifest"));
+
+    let transaction = [request(&["MULTI"]), request(&["SET", "lost", "v"]), request(&["EXEC"])].concat();
+    for len in (1..transaction.len()).step_by(3).chain([transaction.len() - request(&["EXEC"]).len()]) {
+        std::fs::write(data.path().join("cut.aof"), [&old_log, &transaction[..len]].concat()).unwrap();
+        let why = error_of(&import("cut.aof", &[]));
+        assert!(why.contains("the AOF is truncated") || why.contains("cannot load it"), "{len}: {why}");
+    }
+    client.run("FLUSHALL");
+    assert_eq!(stdout_of(&import("cut.aof", &["--accept-losses"])), "2 keys imported\n");
 }
 
 #[test]
