@@ -1,5 +1,7 @@
 //! The flags of `dotted serve`.
 
+#[doc(hidden)]
+pub mod help;
 pub mod notify_flags;
 pub mod redis;
 mod resolve;

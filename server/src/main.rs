@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use server::config::ServeOptions;
+use server::config::help::with_headings;
 use server::config::redis::{self, Translated};
 use server::config::sources::{self, File};
 use server::error::Error;
@@ -36,8 +37,9 @@ struct Arguments {
     task: Task,
 }
 
-const SERVE: &str =
-    "Each flag can also be set in a file (--config FILE; listen = \"0.0.0.0:6379\") or in the environment
+const SERVE: &str = "-h shows the usual flags. --help also shows those for TLS, quorums, zones, devices and limits.
+
+Each flag can also be set in a file (--config FILE; listen = \"0.0.0.0:6379\") or in the environment
 (DOTTED_LISTEN). Flags override the environment, which overrides the file. --print-config shows each
 effective setting and its source. CONFIG SET changes quorums, limits and timeouts while the node runs.
 
@@ -150,7 +152,7 @@ fn main() -> ExitCode {
 
 /// Parses the subcommand and its options from flags, the environment and the configuration file.
 fn parse() -> Result<Task, Error> {
-    let command = Arguments::command().mut_subcommand("serve", sources::with_environment);
+    let command = Arguments::command().mut_subcommand("serve", |serve| with_headings(sources::with_environment(serve)));
     let mut given = std::env::args_os();
     let leading: Vec<OsString> = given.by_ref().take(2).collect();
     if leading.get(1).is_none_or(|task| task != "serve") {

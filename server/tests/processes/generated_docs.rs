@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use clap::builder::StyledStr;
 use clap::{Arg, Args as _};
 use server::config::ServeOptions;
+use server::config::help::with_headings;
 
 use crate::support::{Client, Value, dotted, in_memory, stdout_of};
 
@@ -156,10 +157,14 @@ fn describe_setting(flag: &Arg, client: &mut Client) -> String {
 fn the_reference_of_settings_is_current() {
     let node = in_memory(&[]);
     let mut client = node.client();
-    let serve = ServeOptions::augment_args(clap::Command::new("serve"));
-    let mut page = "\n## Settings\n\n".to_owned();
+    let serve = with_headings(ServeOptions::augment_args(clap::Command::new("serve")));
+    let mut sections = BTreeMap::<Option<&str>, String>::new();
     for flag in serve.get_arguments().filter(|flag| !flag.is_hide_set()) {
-        page.push_str(&describe_setting(flag, &mut client));
+        sections.entry(flag.get_help_heading()).or_default().push_str(&describe_setting(flag, &mut client));
+    }
+    let mut page = "\n## Settings\n".to_owned();
+    for (heading, entries) in sections {
+        let _ = write!(page, "\n### {}\n\n{entries}", heading.unwrap_or("The usual settings"));
     }
     let _ = write!(
         page,
