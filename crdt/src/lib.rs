@@ -1,5 +1,49 @@
 //! Delta-state CRDTs: registers, flags, counters, sets, maps, documents, logs, sequences and text.
 //!
+//! Every replica accepts edits, also offline, and replicas that have synced are equal. Most apps need three things:
+//!
+//! - **One replica: [`Durable`].** It stores an object, edits it atomically, and syncs it.
+//! - **One map: [`Map`].** Its values are any of the [types](#types), or a struct of them that derives [`Crdt`].
+//! - **One way to handle a conflict:** list the edits that lost, and `restore` or `dismiss` each.
+//!
+//! ```
+//! use crdt::prelude::*;
+//! # let folder = tempfile::tempdir()?;
+//! # let [here, there] = ["phone", "laptop"].map(|name| folder.path().join(name));
+//! type Lists = Map<String, List<LwwRegister<String>>>;
+//!
+//! let mut phone = Durable::<Lists>::open(here)?;
+//! let mut laptop = Durable::<Lists>::open(there)?;
+//! phone.edit(|lists| lists.at("shop").push()?.set("milk"))?;
+//! sync(&mut phone, &mut laptop)?;
+//!
+//! // Offline, the phone removes the item that the laptop changes.
+//! phone.edit(|lists| lists.at("shop").remove(0))?;
+//! laptop.edit(|lists| lists.at("shop").at(0)?.set("oat milk"))?;
+//! sync(&mut phone, &mut laptop)?;
+//!
+//! // The removal wins, and the change is a conflict until someone decides.
+//! let shop = phone.get("shop").ok_or("no such list")?;
+//! let (conflict, _item) = shop.conflicts().next().ok_or("no conflict")?;
+//! phone.edit(|lists| lists.at("shop").restore(&conflict))?;
+//! assert_eq!(phone.get("shop").map(List::len), Some(1));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # When to use something else
+//!
+//! | In place of | Use | If |
+//! |---|---|---|
+//! | [`Durable`] | the crate `client`, which wraps `hub::Device` | devices sync through a Dotted cluster |
+//! | | [`Stored`], or [`StoredLattice`] for a grow-only type | the object is too large for memory |
+//! | | [`Replica`] | you store and send each delta yourself |
+//! | [`Map`] | [`AwMap`] | an empty value should mean the same as a missing key |
+//! | | [`DotMap`] | you write a merge rule of your own |
+//! | [`List::conflicts`] | [`Tree::conflicts`], `Json::all_conflicts` | the value is a tree or JSON. Both have `restore` and `dismiss` too |
+//! | | [`MvRegister`], `Json::conflicts` | one field should show all its concurrent values, until the next write replaces them |
+//!
+//! # Modules
+//!
 //! | To | Use |
 //! |---|---|
 //! | write an app | [`prelude`], which has the usual items of the next three |
@@ -11,20 +55,6 @@
 //! | sync through a cluster | the crate `client`, or `hub` (feature `hub`) for another transport |
 //!
 //! Every item of the first six is also exported at the root.
-//!
-//! ```
-//! use crdt::prelude::*;
-//! # let folder = tempfile::tempdir()?;
-//! # let (here, there) = (folder.path().join("a"), folder.path().join("b"));
-//! let (mut a, mut b) = (Durable::<AwSet<String>>::open(here)?, Durable::<AwSet<String>>::open(there)?);
-//! a.edit(|set| set.add("x"))?;
-//! sync(&mut a, &mut b)?;
-//! b.edit(|set| set.remove("x"))?;
-//! a.edit(|set| set.add("x"))?;                       // has not seen the removal: the add wins
-//! sync(&mut a, &mut b)?;
-//! assert!(a.contains("x") && b.contains("x"));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
 //!
 //! The page of each type has an example of its merge rule, and lists its edits. The examples use [`Durable`], except
 //! those of plain lattices and of lower layers such as [`Replica`]. These use names as actors, which is safe only in tests.

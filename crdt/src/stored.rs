@@ -89,6 +89,8 @@ impl Records for BTreeMap<Vec<u8>, Vec<u8>> {
 /// A replica of an object in ordered storage. Each place is a record. Sequences, texts and the order of sorted sets are
 /// trees of records. A derived struct or a [`List`](crate::List) is one record with all that it holds.
 ///
+/// Use it for an object that is too large for memory. For any other, [`Durable`](crate::Durable) is simpler, and has undo and events.
+///
 /// It can take part in the [sync protocol](crate::SyncSession), and from then on also stores its latest changes.
 ///
 /// ```

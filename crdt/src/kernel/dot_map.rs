@@ -16,6 +16,8 @@ use crate::{DotStore, Edit, Error};
 /// A map from keys to dot stores. A state has no empty entries. In a delta, an empty entry marks a key that was touched
 /// and has no live dots.
 ///
+/// It is a building block for [types of your own](crate::custom). Apps should use [`Map`](crate::Map).
+///
 /// # Edits
 ///
 /// | Method | Effect |

@@ -16,6 +16,8 @@ use crate::{Batch, Error, KeyBytes, LatticeBytes, Records};
 /// A lattice in ordered storage, with one record per part. A delta costs one look-up and one record for each of its
 /// parts, whatever the size of the lattice. Deltas come from an [`Owner`](crate::Owner) or from other replicas.
 ///
+/// Use it for a grow-only type, such as a [`GSet`](crate::GSet), that is too large for memory. Most apps want [`Durable`](crate::Durable).
+///
 /// ```
 /// use std::collections::BTreeMap;
 /// use crdt::{GSet, StoredLattice};

@@ -131,6 +131,8 @@ impl<A: Actor> Json<A> {
     ///
     /// The last sibling is `null` if the value [is a remnant](Self::is_remnant). For an element that was removed while it was
     /// edited, there is the array with that element.
+    ///
+    /// Use it to show the versions of one field. To ask a user about each lost edit, use [`Self::all_conflicts`].
     #[must_use]
     pub fn conflicts(&self) -> Vec<Value> {
         [self.siblings(), self.alternatives()].concat()
@@ -211,7 +213,8 @@ impl<A: Actor> Json<A> {
         !self.find_conflicts(false).is_empty()
     }
 
-    /// Returns the paths of all places that [have a conflict](Self::has_conflict). O(n).
+    /// Returns the paths of all places that [have a conflict](Self::has_conflict), for marking them in a view.
+    /// [`Self::all_conflicts`] also has their values, and the ids that resolve them. O(n).
     #[must_use]
     pub fn paths_with_conflicts(&self) -> Vec<Vec<PathSegment>> {
         let paths = self.find_conflicts(true).into_iter().map(|found| (found.path, ()));

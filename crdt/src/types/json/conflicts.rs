@@ -208,7 +208,7 @@ impl<'j, A: Actor> Search<'j, A> {
 }
 
 impl<A: Actor> Json<A> {
-    /// Returns every conflict at this place and inside it. O(n).
+    /// Returns every conflict at this place and inside it. An edit can `restore` or `dismiss` each by its id. O(n).
     #[must_use]
     pub fn all_conflicts(&self) -> Vec<Conflict>
     where
