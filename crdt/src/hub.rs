@@ -19,7 +19,7 @@ pub mod json_change;
 #[cfg(any(unix, windows))]
 mod merged;
 mod message;
-mod note;
+mod metadata;
 mod problem;
 mod rebase;
 mod subscription;

@@ -20,7 +20,7 @@ use crate::hub::content::Content;
 use crate::hub::device::link::Link;
 use crate::hub::device::refusals::Refusals;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
-use crate::hub::note::Note;
+use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
 use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
@@ -101,11 +101,13 @@ impl From<Error<ActorId>> for DeviceError {
 
 /// A durable replica of one document of a cluster. Reads go to its [`Content::Value`].
 ///
+/// Use it only to reach a cluster over a transport of your own. The crate `client` runs it over WebSockets, and [`Durable`] syncs without a cluster.
+///
 /// Call [`Self::connect`] for each connection. Then send what [`Self::poll`] returns, and poll again after each edit and each
 /// [`Self::receive`]. While the status is [`Status::Failed`], connect again from time to time.
 pub struct Device<T, C: Content = Json> {
     durable: Durable<C, T>,
-    note: Note,
+    metadata: DeviceMetadata,
     /// The secrets of the actors that the replica draws.
     drawn: Arc<Mutex<Vec<Secret>>>,
     presence: Vec<u8>,
@@ -167,15 +169,15 @@ impl<T: Storage, C: Content> Device<T, C> {
         let new_actor = move || random().inspect(|secret| lock(&draws).push(*secret)).map(|secret| actor_of(&secret));
         let mut durable = Durable::<C, T>::open_with(storage, Options::new(clock, new_actor))?;
         durable.leave_repairs_to_node();
-        let note =
-            Note::from_bytes(durable.note()).map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
+        let metadata = DeviceMetadata::from_bytes(durable.note())
+            .map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
         if durable.note().is_empty() && !durable.unflushed_history().version.is_empty() {
             return Err(OpenError::OtherType { storage: name });
         }
-        let (confirmed, presence) = (note.confirmed, Vec::new());
+        let (confirmed, presence) = (metadata.confirmed, Vec::new());
         let mut device = Self {
             durable,
-            note,
+            metadata,
             drawn,
             presence,
             prefers_patch: false,
@@ -184,7 +186,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             link: None,
             spare: None,
         };
-        device.save_note();
+        device.save_metadata();
         Ok(device)
     }
 
@@ -200,16 +202,20 @@ impl<T: Storage, C: Content> Device<T, C> {
         !self.version().is_empty()
     }
 
-    /// Queues the note for the next write, with the secrets of the current actor and of all that have edited.
-    fn save_note(&mut self) {
-        self.note.add_secrets(lock(&self.drawn).drain(..));
+    /// Queues the metadata for the next write, with the secrets of the current actor and of all that have edited.
+    fn save_metadata(&mut self) {
+        self.metadata.add_secrets(lock(&self.drawn).drain(..));
         let (current, version) = (self.durable.actor(), &self.durable.unflushed_history().version);
-        self.note.secrets.retain(|actor, _| actor == current || version.of(actor).count > 0);
-        self.durable.set_note(self.note.to_bytes());
+        self.metadata.secrets.retain(|actor, _| actor == current || version.of(actor).count > 0);
+        self.durable.set_note(self.metadata.to_bytes());
     }
 
     fn editable(&mut self) -> Result<&mut Durable<C, T>, DeviceError> {
-        if self.note.is_deleted || self.note.is_deleting { Err(DeviceError::Deleted) } else { Ok(&mut self.durable) }
+        if self.metadata.is_deleted || self.metadata.is_deleting {
+            Err(DeviceError::Deleted)
+        } else {
+            Ok(&mut self.durable)
+        }
     }
 
     /// Edits the document and stores the edit, as [`Durable::edit`] does.
@@ -286,8 +292,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         if self.editable()?.is_migrated(name) && !self.has_written() {
             return Ok(false);
         }
-        let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
-        let is_newcomer = self.note.lives.is_empty() && self.version().actors().all(is_own);
+        let is_own = |actor: &ActorId| self.metadata.secrets.contains_key(actor);
+        let is_newcomer = self.metadata.lives.is_empty() && self.version().actors().all(is_own);
         self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))
     }
 
@@ -339,7 +345,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Repairs what the merges of others' edits with its unsent ones require. All else is left to the node, so that a device
     /// that has not edited never writes.
     fn repair(&mut self, had_unsent: bool) -> Result<(), Error<ActorId>> {
-        let may_repair = !self.note.is_deleted && !self.note.is_deleting && !self.has_only_initial_change();
+        let may_repair = !self.metadata.is_deleted && !self.metadata.is_deleting && !self.has_only_initial_change();
         // A node cannot compare the runs of a migration, because it may lack the type.
         let is_writer = may_repair && self.count_own(self.version()) > 0;
         if (may_repair && (had_unsent || self.unsent() > 0)) || (is_writer && self.durable.settle_migrations()?) {
@@ -377,7 +383,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn reset(&mut self) -> Result<(), DeviceError> {
-        self.clear(Note::default())
+        self.clear(DeviceMetadata::default())
     }
 
     /// Deletes the document, and disconnects. The copy is empty and refuses edits at once. The deletion counts as one
@@ -389,16 +395,16 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn delete(&mut self) -> Result<(), DeviceError> {
-        let Note { is_deleted, mut lives, .. } = self.note.clone();
+        let DeviceMetadata { is_deleted, mut lives, .. } = self.metadata.clone();
         if lives.is_empty() && (self.has_edits() || self.durable.has_defaults()) {
             lives.insert(UNSENT_LIFE.to_vec());
         }
-        self.clear(Note { is_deleted, is_deleting: !is_deleted, lives, ..Note::default() })
+        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, ..DeviceMetadata::default() })
     }
 
-    fn clear(&mut self, note: Note) -> Result<(), DeviceError> {
+    fn clear(&mut self, metadata: DeviceMetadata) -> Result<(), DeviceError> {
         let actor = self.durable.new_actor()?;
-        self.replace(State::new(), Version::default(), actor, note, true)?;
+        self.replace(State::new(), Version::default(), actor, metadata, true)?;
         if self.durable.drop_defaults() {
             self.durable.publish_replacement(true, true);
         }
@@ -412,12 +418,12 @@ impl<T: Storage, C: Content> Device<T, C> {
         state: State<C>,
         version: Version,
         actor: ActorId,
-        mut note: Note,
+        mut metadata: DeviceMetadata,
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
-        note.add_secrets(lock(&self.drawn).drain(..));
-        self.durable.replace(state, version, actor, note.to_bytes(), is_local)?;
-        (self.confirmed, self.note) = (note.confirmed, note);
+        metadata.add_secrets(lock(&self.drawn).drain(..));
+        self.durable.replace(state, version, actor, metadata.to_bytes(), is_local)?;
+        (self.confirmed, self.metadata) = (metadata.confirmed, metadata);
         Ok(())
     }
 
@@ -441,7 +447,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// confirmed since the last [`Self::save`].
     #[must_use]
     pub fn unsent(&self) -> u64 {
-        self.count_own(self.version()).saturating_sub(self.confirmed) + u64::from(self.note.is_deleting)
+        self.count_own(self.version()).saturating_sub(self.confirmed) + u64::from(self.metadata.is_deleting)
     }
 
     /// Stores which edits are confirmed. Call it when the document is idle, and before it is closed.
@@ -449,8 +455,8 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn save(&mut self) -> Result<(), DeviceError> {
-        if std::mem::replace(&mut self.note.confirmed, self.confirmed) != self.confirmed {
-            self.save_note();
+        if std::mem::replace(&mut self.metadata.confirmed, self.confirmed) != self.confirmed {
+            self.save_metadata();
             self.durable.history()?;
         }
         Ok(())
@@ -462,6 +468,6 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Returns the number of this device's changes that a version includes.
     fn count_own(&self, version: &Version) -> u64 {
-        self.note.secrets.keys().map(|actor| version.of(actor).count.min(self.version().of(actor).count)).sum()
+        self.metadata.secrets.keys().map(|actor| version.of(actor).count.min(self.version().of(actor).count)).sum()
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! The output has one tab-separated line per figure: name, ours, peer or target, ratio. A ratio is printed only against
 //! a peer measured in the same run. A constant is printed as a target, with `met` or `missed` in the last column.
-//! `BARS_PROGRAM` names another build of `dotted` to measure.
+//! `MEASURED_PROGRAM` names another build of `dotted` to measure.
 
 mod applications;
 mod cluster;

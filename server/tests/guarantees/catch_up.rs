@@ -50,7 +50,7 @@ enum Rule {
 }
 
 /// A member that is added to one of [`NOTE_KEYS`] and never removed. Its name is its index among the notes.
-struct Note {
+struct AddedMember {
     key: &'static str,
     /// `None` if no node made the write.
     coordinator: Option<usize>,
@@ -78,7 +78,7 @@ struct Run {
     nodes: usize,
     batches: usize,
     restarts: usize,
-    notes: Vec<Note>,
+    notes: Vec<AddedMember>,
     /// The balances after all transfers that were made, in the hash and in the strings.
     balances: [[i64; ACCOUNTS.len()]; 2],
     report: Report,
@@ -276,7 +276,7 @@ impl Run {
         };
         let outcome = self.write(node, &command);
         let has_read = numbers(&outcome.reply[..outcome.reply.len() - 1]);
-        self.notes.push(Note { key, coordinator: coordinator(&outcome), has_read });
+        self.notes.push(AddedMember { key, coordinator: coordinator(&outcome), has_read });
     }
 
     // Reads

@@ -9,7 +9,7 @@ use crate::durable::minter;
 use crate::hub::content::Content;
 use crate::hub::device::Device;
 use crate::hub::message::Version;
-use crate::hub::note::Note;
+use crate::hub::metadata::DeviceMetadata;
 use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
 use crate::sync::history::Head;
 use crate::{Durable, Error, OpenError, Options, Replica, State, Storage, StoreBytes};
@@ -37,7 +37,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         for (actor, dots) in state.context().minus(&from_counter(state.context(), FIRST_DERIVED)).iter() {
             version.raise(actor, Head { count: dots.len(), hash: 0, at_ms: 1 });
         }
-        self.replace(state, version, actor, Note::default(), true)?;
+        self.replace(state, version, actor, DeviceMetadata::default(), true)?;
         // An edit of its own makes the upload count as unsent.
         self.durable.edit(|root| root.session.mint())?;
         self.durable.clear_undo_history();

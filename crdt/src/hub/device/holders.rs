@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::hub::content::Content;
 use crate::hub::device::{Device, DeviceError, lock};
-use crate::hub::note::Note;
+use crate::hub::metadata::DeviceMetadata;
 use crate::hub::rebase::Ours;
 use crate::kernel::repair::Findings;
 use crate::{Storage, Syncable as _};
@@ -44,10 +44,11 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// and follow at the start of each. Returns `false` if the storage must be opened again instead, for [`Self::take_over`].
     #[must_use]
     pub fn follow(&mut self, appended: &[u8]) -> bool {
-        let note = self.durable.follow(appended).then(|| Note::from_bytes(self.durable.note()).ok()).flatten();
+        let metadata =
+            self.durable.follow(appended).then(|| DeviceMetadata::from_bytes(self.durable.note()).ok()).flatten();
         // A subscription is bound to the lives that it was opened with.
-        let Some(note) = note.filter(|note| note.lives == self.note.lives) else { return false };
-        self.merge_note(note);
+        let Some(metadata) = metadata.filter(|metadata| metadata.lives == self.metadata.lives) else { return false };
+        self.merge_metadata(metadata);
         true
     }
 
@@ -67,18 +68,18 @@ impl<T: Storage, C: Content> Device<T, C> {
         let dropped: Vec<_> =
             ours.actors().filter(|actor| stored_count(actor) > theirs.of(actor).count).copied().collect();
         // An initial change also goes when the document turns out to exist. That is no reset, so edits on it are kept.
-        let is_reset = dropped
-            .iter()
-            .any(|actor| !self.is_initial_actor(actor) || stored.note.lives.is_empty() || stored.note.is_deleting);
+        let is_reset = dropped.iter().any(|actor| {
+            !self.is_initial_actor(actor) || stored.metadata.lives.is_empty() || stored.metadata.is_deleting
+        });
         if is_reset || (!dropped.is_empty() && deferred.is_empty()) {
             self.durable.become_opening(stored.durable);
-            (self.confirmed, self.note) = (stored.confirmed, stored.note);
+            (self.confirmed, self.metadata) = (stored.confirmed, stored.metadata);
             return Ok(deferred.is_empty());
         }
         if dropped.is_empty() && deferred.iter().all(|(change, _)| theirs.of(&change.actor).count <= change.after.count)
         {
             self.durable.merge_opening(stored.durable);
-            self.merge_note(stored.note);
+            self.merge_metadata(stored.metadata);
             return Ok(true);
         }
         // Both have edited as one actor, or the edits have lost their base. So this one writes its edits again as another.
@@ -92,7 +93,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         let ((rebased, rebased_version), findings) =
             ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
         self.durable.take_log(stored.durable);
-        self.replace(rebased, rebased_version, actor, stored.note, false)?;
+        self.replace(rebased, rebased_version, actor, stored.metadata, false)?;
         *self.durable.findings() = findings;
         Ok(true)
     }
@@ -107,15 +108,15 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn absorb(&mut self, mut other: Self, base: &Self) -> Result<(), DeviceError> {
-        let (ours, theirs) = (&self.note.lives, &other.note.lives);
-        if self.note.is_deleting || (!ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(theirs)) {
+        let (ours, theirs) = (&self.metadata.lives, &other.metadata.lives);
+        if self.metadata.is_deleting || (!ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(theirs)) {
             return Ok(());
         }
         let (actor, fork_actor) = (self.durable.new_actor()?, other.durable.new_actor()?);
-        other.note.add_secrets(lock(&other.drawn).drain(..));
+        other.metadata.add_secrets(lock(&other.drawn).drain(..));
         let (mut state, mut version) = (self.durable.state().clone(), self.version().clone());
         let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
-        let own = history.recent.iter().filter(|change| other.note.secrets.contains_key(&change.actor));
+        let own = history.recent.iter().filter(|change| other.metadata.secrets.contains_key(&change.actor));
         let unsent = own.clone().skip(own.count().saturating_sub(other.unsent() as usize));
         let unsent =
             unsent.filter(|change| !known.iter().any(|it| it.actor == change.actor && it.head() == change.head()));
@@ -132,22 +133,22 @@ impl<T: Storage, C: Content> Device<T, C> {
         } else {
             apart.onto_from(&forks, state, version, fork_actor)
         };
-        let mut note = self.note.clone();
-        note.secrets.extend(&other.note.secrets);
-        if note.lives.is_empty() {
-            note.lives.clone_from(&other.note.lives);
+        let mut metadata = self.metadata.clone();
+        metadata.secrets.extend(&other.metadata.secrets);
+        if metadata.lives.is_empty() {
+            metadata.lives.clone_from(&other.metadata.lives);
         }
         self.link = None;
-        self.replace(merged, merged_version, actor, note, false)?;
+        self.replace(merged, merged_version, actor, metadata, false)?;
         *self.durable.findings() = findings;
         Ok(())
     }
 
-    /// Takes another holder's note, which may lack the secret of this one's actor.
-    fn merge_note(&mut self, mut note: Note) {
-        let own = self.note.secrets.iter().filter(|(actor, _)| self.version().of(actor).count > 0);
-        note.secrets.extend(own.chain(self.note.secrets.get_key_value(self.durable.actor())));
-        (self.confirmed, self.note) = (self.confirmed.max(note.confirmed), note);
-        self.durable.set_note(self.note.to_bytes());
+    /// Takes another holder's metadata, which may lack the secret of this one's actor.
+    fn merge_metadata(&mut self, mut metadata: DeviceMetadata) {
+        let own = self.metadata.secrets.iter().filter(|(actor, _)| self.version().of(actor).count > 0);
+        metadata.secrets.extend(own.chain(self.metadata.secrets.get_key_value(self.durable.actor())));
+        (self.confirmed, self.metadata) = (self.confirmed.max(metadata.confirmed), metadata);
+        self.durable.set_note(self.metadata.to_bytes());
     }
 }

@@ -47,13 +47,13 @@ impl<T: Storage, C: Content> Device<T, C> {
         if self.ignores_defaults() {
             return Ok(false);
         }
-        let note = &mut self.note;
+        let metadata = &mut self.metadata;
         self.durable.show_defaults_as(
             |place| C::edit(place, &change),
             |delta| actor_of(&secret_of(delta)),
             |durable, delta| {
-                note.add_secrets([secret_of(delta)]);
-                durable.set_note(note.to_bytes());
+                metadata.add_secrets([secret_of(delta)]);
+                durable.set_note(metadata.to_bytes());
             },
         )
     }
@@ -62,32 +62,32 @@ impl<T: Storage, C: Content> Device<T, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn ignores_defaults(&self) -> bool {
-        self.note.is_deleting || self.note.is_deleted || self.durable.has_only_own_defaults()
+        self.metadata.is_deleting || self.metadata.is_deleted || self.durable.has_only_own_defaults()
     }
 
     /// Completes [`Self::show_defaults`] to an [`initialize`](Self::initialize), for a holder that has had to wait for its turn.
     #[doc(hidden)]
     pub fn store_defaults(&mut self) -> Result<(), Error<ActorId>> {
-        let note = &mut self.note;
-        if note.is_deleting || note.is_deleted {
+        let metadata = &mut self.metadata;
+        if metadata.is_deleting || metadata.is_deleted {
             return Ok(());
         }
         self.durable.store_defaults_if_new(|durable, delta| {
             let mut secret = secret_of(delta);
             secret[..INITIAL_MARK.len()].copy_from_slice(INITIAL_MARK);
-            note.add_secrets([secret]);
-            durable.set_note(note.to_bytes());
+            metadata.add_secrets([secret]);
+            durable.set_note(metadata.to_bytes());
             actor_of(&secret)
         })
     }
 
     pub(super) fn is_initial_actor(&self, actor: &ActorId) -> bool {
-        self.note.secrets.get(actor).is_some_and(|secret| secret.starts_with(INITIAL_MARK))
+        self.metadata.secrets.get(actor).is_some_and(|secret| secret.starts_with(INITIAL_MARK))
     }
 
     /// Returns whether the device has stored its defaults, and has never edited.
     pub(super) fn has_only_initial_change(&self) -> bool {
-        let mut authors = self.note.secrets.keys().filter(|actor| self.version().of(actor).count > 0).peekable();
+        let mut authors = self.metadata.secrets.keys().filter(|actor| self.version().of(actor).count > 0).peekable();
         authors.peek().is_some() && authors.all(|actor| self.is_initial_actor(actor))
     }
 }

@@ -57,14 +57,14 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Returns the sync state.
     #[must_use]
     pub fn status(&self) -> Status {
-        if self.note.is_deleted {
+        if self.metadata.is_deleted {
             return Status::Deleted;
         }
         let Some(link) = &self.link else { return Status::Offline };
         if let Some(problem) = &link.problem {
             return Status::Failed(problem.clone());
         }
-        let awaits_deletion = link.is_waiting && self.note.is_deleting;
+        let awaits_deletion = link.is_waiting && self.metadata.is_deleting;
         if link.rebase == Rebasing::Waiting || awaits_deletion {
             return Status::Syncing;
         }
@@ -75,7 +75,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Returns whether the device has the secret of an actor.
     fn is_own(&self, actor: &ActorId) -> bool {
-        self.note.secrets.contains_key(actor)
+        self.metadata.secrets.contains_key(actor)
     }
 
     /// Returns the heads that the device must upload: its own that are ahead of the node, and all if the node has lost any.
@@ -96,7 +96,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Starts a subscription to the key. No message of an earlier one may be received after this.
     pub fn connect(&mut self, key: &[u8]) {
         let expected = self.version().clone();
-        let open = Up::Open(key, self.note.lives.clone(), expected.clone(), C::IS_TYPED);
+        let open = Up::Open(key, self.metadata.lives.clone(), expected.clone(), C::IS_TYPED);
         let mut outbox = vec![open.to_bytes()];
         // A presence lasts only as long as its subscription.
         if !self.presence.is_empty() {
@@ -109,7 +109,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Returns whether the device has never synced, and its only change is that of its initial values, which has time 0.
     fn has_only_initial_values(&self) -> bool {
         let version = self.version();
-        self.note.lives.is_empty()
+        self.metadata.lives.is_empty()
             && self.unsent() == 1
             && self.durable.state().latest().0 == 0
             && version.actors().all(|actor| version.of(actor).at_ms == 0)

@@ -56,7 +56,7 @@ pub struct Delivery {
 }
 
 /// A note of a copied stream, as far as Redis has such a thing.
-pub(crate) enum Note<'n> {
+pub(crate) enum GroupRecord<'n> {
     Progress {
         last: EntryId,
         read: Option<u64>,
@@ -67,7 +67,7 @@ pub(crate) enum Note<'n> {
     Pending(EntryId, Delivery),
 }
 
-impl<'n> Note<'n> {
+impl<'n> GroupRecord<'n> {
     /// Decodes a note, and returns its group too.
     pub(crate) fn decode(name: &'n [u8], value: &[u8]) -> Option<(&'n [u8], Self)> {
         if let Some(group) = name.strip_prefix(b"g") {

@@ -6,7 +6,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::{Activity, Delivery, Note, Notes, latest_note};
+use crate::keyspace::stream::group::{Activity, Delivery, GroupRecord, Notes, latest_note};
 use crate::os::clock::wall_ms;
 use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, named, number, strings};
 use crate::tools::copy::Sink;
@@ -42,15 +42,15 @@ pub(super) fn put_redis_commands(from: &mut Client, pages: &Pages, key: &[u8], t
                 let cell: Vec<&[u8]> = strings(cell).collect();
                 let [b"groups", name, values @ ..] = &cell[..] else { continue };
                 let value = latest_note(argv(values.iter().copied())).unwrap_or_default();
-                let Some((group, note)) = Note::decode(name, &value) else { continue };
+                let Some((group, note)) = GroupRecord::decode(name, &value) else { continue };
                 match note {
-                    Note::Progress { last, read, .. } if created.insert(group.to_vec()) => {
+                    GroupRecord::Progress { last, read, .. } if created.insert(group.to_vec()) => {
                         to.put(create(key, group, last, read))?
                     }
                     _ if is_first_pass || !created.contains(group) => {}
-                    Note::Progress { .. } => {}
-                    Note::Consumer(consumer, _) => to.put(create_consumer(key, group, consumer))?,
-                    Note::Pending(id, delivery) => to.put(claim(key, group, id, &delivery))?,
+                    GroupRecord::Progress { .. } => {}
+                    GroupRecord::Consumer(consumer, _) => to.put(create_consumer(key, group, consumer))?,
+                    GroupRecord::Pending(id, delivery) => to.put(claim(key, group, id, &delivery))?,
                 }
             }
             Ok(())

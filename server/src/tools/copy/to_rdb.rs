@@ -14,7 +14,7 @@ use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
 use crate::keyspace::dump::parse_score;
 use crate::keyspace::rdb::output::{DEFAULT_VERSION, Dialect, Element, SnapshotWriter, Spool};
-use crate::keyspace::stream::group::{self, Note};
+use crate::keyspace::stream::group::{self, GroupRecord};
 use crate::keyspace::stream::state;
 use crate::os::files;
 use crate::resp::parse_integer;
@@ -184,7 +184,10 @@ impl Shown {
             CellKind::Note if matches!(shown_kind, CellKind::Entry | CellKind::Note) => {
                 let value = group::latest_note(values)?;
                 self.lose_if(
-                    matches!(Note::decode(name, &value), Some((_, Note::Progress { has_late: true, .. }))),
+                    matches!(
+                        GroupRecord::decode(name, &value),
+                        Some((_, GroupRecord::Progress { has_late: true, .. }))
+                    ),
                     LATE_ENTRIES,
                 );
                 return Some(Element { name: group::beside_entries(name), value: value.into(), expires_ms: None });

@@ -8,7 +8,7 @@ use crate::hub::content::{Content, Synced};
 use crate::hub::device::Device;
 use crate::hub::device::link::{Link, Rebasing};
 use crate::hub::message::{Change, Up, Version};
-use crate::hub::note::Note;
+use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
 use crate::hub::rebase::Ours;
 use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED};
@@ -99,8 +99,8 @@ impl<T: Storage, C: Content> Device<T, C> {
             };
             ours.onto(theirs, version.clone(), actor)
         };
-        let note = Note { confirmed: 0, ..self.note.clone() };
-        self.replace(rebased, rebased_version, actor, note, false).map_err(SyncError::from)?;
+        let metadata = DeviceMetadata { confirmed: 0, ..self.metadata.clone() };
+        self.replace(rebased, rebased_version, actor, metadata, false).map_err(SyncError::from)?;
         *self.durable.findings() = findings;
         self.confirmed = self.count_own(&version);
 

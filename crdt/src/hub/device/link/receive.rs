@@ -34,7 +34,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             self.confirmed = self.count_own(settled);
         }
         self.check_type(&mut link);
-        self.save_note();
+        self.save_metadata();
         self.link = Some(link);
     }
 
@@ -68,13 +68,13 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     fn handle(&mut self, message: &[u8], link: &mut Link<C>) -> Result<(), Problem> {
         match Down::from_bytes(message)? {
-            Down::Opened(_, lives) if self.note.is_deleting => self.request_deletion(lives, link),
+            Down::Opened(_, lives) if self.metadata.is_deleting => self.request_deletion(lives, link),
             // The copy stays empty while its deletion is on its way.
-            Down::Changes(_) | Down::Patch(..) | Down::Have(_) | Down::AskDigest if self.note.is_deleting => {}
+            Down::Changes(_) | Down::Patch(..) | Down::Have(_) | Down::AskDigest if self.metadata.is_deleting => {}
             Down::Opened(limit_bytes, lives) => {
                 link.limit_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX);
                 if !lives.is_empty() {
-                    self.note.lives = lives;
+                    self.metadata.lives = lives;
                 }
             }
             Down::Patch(version, patch) => self.merge_patch(version, Patch::from_bytes(patch)?, link)?,
@@ -127,7 +127,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             return;
         }
         // The lives are stored before the deletion leaves, so that a repetition cannot remove a later document.
-        self.note.lives = lives;
+        self.metadata.lives = lives;
         if !link.is_waiting {
             link.is_waiting = true;
             link.outbox.push(Up::Delete.to_bytes());
@@ -136,8 +136,8 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Records that the document is deleted, and forgets what the node had of it.
     fn end_deleted(&mut self, link: &mut Link<C>) {
-        self.note.is_deleted = true;
-        self.note.is_deleting = false;
+        self.metadata.is_deleted = true;
+        self.metadata.is_deleting = false;
         link.stored = None;
         link.is_waiting = false;
         link.expected = self.version().clone();
@@ -153,7 +153,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         link.stored.get_or_insert_default().join(version);
         // A deleted document comes back with a backup.
         if !version.is_empty() {
-            self.note.is_deleted = false;
+            self.metadata.is_deleted = false;
         }
         Ok(())
     }

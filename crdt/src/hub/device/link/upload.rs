@@ -38,7 +38,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Queues the next step of an upload, if the node lacks changes and the link is free.
     fn upload(&mut self, link: &mut Link<C>) -> Result<(), Problem> {
         let is_free = !link.is_waiting && link.problem.is_none() && link.rebase != Rebasing::Waiting;
-        if !is_free || self.note.is_deleted {
+        if !is_free || self.metadata.is_deleted {
             return Ok(());
         }
         let Some(stored) = &link.stored else { return Ok(()) };
@@ -54,7 +54,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
         link.is_waiting = true;
         // The lives are stored before any edit leaves, so a device that misses an answer cannot undo a deletion.
-        if self.note.lives.is_empty() {
+        if self.metadata.lives.is_empty() {
             link.outbox.push(Up::Create.to_bytes());
             return Ok(());
         }
@@ -76,7 +76,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Queues the secrets that an upload needs, each once per connection.
     fn prove_actors(&self, unconfirmed: &Version, proved: &mut BTreeSet<ActorId>, outbox: &mut Vec<Vec<u8>>) {
-        for (actor, secret) in &self.note.secrets {
+        for (actor, secret) in &self.metadata.secrets {
             if unconfirmed.of(actor).count > 0 && proved.insert(*actor) {
                 outbox.push(Up::Prove(*secret).to_bytes());
             }

@@ -119,15 +119,15 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     postcard::from_bytes(bytes).map_err(|_| Failure::NotUnderstood)
 }
 
-struct Note {
+struct RenameRecord {
     name: ByteString,
     value: Vec<u8>,
     age_ms: u64,
 }
 
-fn notes(prefix: &[u8], count: u32, keys: &Keys<'_, '_>) -> Result<Vec<Note>, Failure> {
+fn notes(prefix: &[u8], count: u32, keys: &Keys<'_, '_>) -> Result<Vec<RenameRecord>, Failure> {
     let found = keys.read_hidden(HIDDEN_KEY, &Read::prefix(CellKind::Note, prefix, count))?;
-    let notes = found.of(CellKind::Note).map(|(name, cell)| Note {
+    let notes = found.of(CellKind::Note).map(|(name, cell)| RenameRecord {
         name: name.into(),
         value: reading::winner(&cell.live).unwrap_or_default().into_owned(),
         age_ms: keys.now_ms().saturating_sub(reading::latest(&cell.live).millis()),

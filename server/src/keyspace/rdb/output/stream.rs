@@ -7,7 +7,7 @@ use replica::ByteString;
 
 use crate::keyspace::rdb::output::{Dialect, Element, Output, Spool};
 use crate::keyspace::rdb::stream::SAME_FIELDS;
-use crate::keyspace::stream::group::{self, Delivery, Note};
+use crate::keyspace::stream::group::{self, Delivery, GroupRecord};
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, unpack};
 
@@ -134,8 +134,8 @@ struct Outline {
     groups: BTreeMap<Vec<u8>, Group>,
 }
 
-fn note_of(Element { name, value, .. }: &Element) -> Option<(&[u8], Note<'_>)> {
-    Note::decode(group::note_beside_entries(&name.0)?, &value.0)
+fn note_of(Element { name, value, .. }: &Element) -> Option<(&[u8], GroupRecord<'_>)> {
+    GroupRecord::decode(group::note_beside_entries(&name.0)?, &value.0)
 }
 
 impl Outline {
@@ -167,11 +167,11 @@ impl Outline {
 }
 
 impl Group {
-    fn add(&mut self, note: Note<'_>, offset: u64) {
+    fn add(&mut self, note: GroupRecord<'_>, offset: u64) {
         match note {
-            Note::Progress { last, read, .. } => self.progress = Some((last, read)),
-            Note::Consumer(name, seen_ms) => self.consumers.entry(name.to_vec()).or_default().seen_ms = seen_ms,
-            Note::Pending(_, Delivery { consumer, at_ms, .. }) => {
+            GroupRecord::Progress { last, read, .. } => self.progress = Some((last, read)),
+            GroupRecord::Consumer(name, seen_ms) => self.consumers.entry(name.to_vec()).or_default().seen_ms = seen_ms,
+            GroupRecord::Pending(_, Delivery { consumer, at_ms, .. }) => {
                 self.consumers.entry(consumer.0).or_insert(Consumer { seen_ms: at_ms, pending: 0 }).pending += 1;
                 if self.pending == 0 {
                     self.pending_offset = offset;
@@ -187,7 +187,7 @@ impl Group {
         visit: &mut dyn FnMut(EntryId, Delivery) -> io::Result<()>,
     ) -> io::Result<()> {
         elements.visit(self.pending_offset, self.pending, &mut |_, element| match note_of(&element) {
-            Some((_, Note::Pending(id, delivery))) => visit(id, delivery),
+            Some((_, GroupRecord::Pending(id, delivery))) => visit(id, delivery),
             _ => Err(io::Error::other("a pending entry of a stream cannot be decoded")),
         })
     }

@@ -7,7 +7,7 @@ use causal::{ActorId, DecodeError, Reader};
 use crate::hub::message::{Lives, Secret, actor_of, read_lives, write_lives};
 
 #[derive(Clone, Default)]
-pub(super) struct Note {
+pub(super) struct DeviceMetadata {
     pub(super) is_deleted: bool,
     /// Whether the device has deleted the document, and no node has confirmed that.
     pub(super) is_deleting: bool,
@@ -17,7 +17,7 @@ pub(super) struct Note {
     pub(super) confirmed: u64,
 }
 
-impl Note {
+impl DeviceMetadata {
     pub(super) fn add_secrets(&mut self, secrets: impl IntoIterator<Item = Secret>) {
         self.secrets.extend(secrets.into_iter().map(|secret| (actor_of(&secret), secret)));
     }
@@ -37,8 +37,9 @@ impl Note {
         let lives = read_lives(from)?;
         let (secrets, rest) = from.rest().as_chunks();
         let confirmed = rest.try_into().map_or(0, u64::from_le_bytes);
-        let mut note = Self { is_deleted: *state == 1, is_deleting: *state == 2, lives, confirmed, ..Self::default() };
-        note.add_secrets(secrets.iter().copied());
-        Ok(note)
+        let mut metadata =
+            Self { is_deleted: *state == 1, is_deleting: *state == 2, lives, confirmed, ..Self::default() };
+        metadata.add_secrets(secrets.iter().copied());
+        Ok(metadata)
     }
 }
