@@ -1,4 +1,4 @@
-"""The example in three browsers, against the demo: one goes offline, a node is killed, and a conflict is resolved.
+"""The example in three browsers, against the demo: one goes offline, a node is killed, the network splits, and a conflict is resolved.
 
 python3 test/board.py DOTTED PORT [screenshot]
 """
@@ -11,6 +11,11 @@ from support import demo_with_site, launch, prepare, side_by_side
 
 expect.set_options(timeout=60_000)
 SAVED, ON_DEVICE = "All changes saved", "Saved on this device"
+ONLY_PORT = """port => {
+    window.WebSocket = class extends WebSocket {
+        constructor(url, ...rest) { super(Object.assign(new URL(url), { port }), ...rest); }
+    };
+}"""
 
 
 def column(page, name):
@@ -92,6 +97,29 @@ def part_and_meet(pages, demo, on_conflict):
     assert [bool(card["description"]) for board in stored for card in board["doing"]] == [True], stored
 
 
+def through_netsplit(pages, demo):
+    """Ann reaches only node a, and the others only b and c."""
+    ann, bob, cleo = pages
+    while demo.redis(0, "DOT.FAULT", "CUT", "a") != "OK":
+        ann.wait_for_timeout(100)
+    for node, page in enumerate(pages):
+        page.evaluate(ONLY_PORT, demo.port + 1000 + node)
+        page.get_by_role("switch").uncheck()
+        page.get_by_role("switch").check()
+        card(page, "Record a demo").click()
+    for page, text, name in [(ann, "Keep it short. ", "doing"), (bob, "Show the merge. ", "done")]:
+        page.get_by_label("Description").press_sequentially(text)
+        page.get_by_label("Column").select_option(name)
+    expect(column(cleo, "Done")).to_contain_text("Record a demo")
+    until([ann], ON_DEVICE, Doing=["Write the post", "Record a demo"])
+    demo.redis(1, "DOT.FAULT", "HEAL")
+    until(pages, Doing=["Write the post"])
+    for page in pages:
+        expect(page.get_by_role("alert")).to_contain_text("Record a demo")
+        for text in ("Keep it short.", "Show the merge."):
+            expect(page.get_by_label("Description")).to_contain_text(text)
+
+
 def sign_out(page, address):
     tab = page.context.new_page()
     prepare(tab)
@@ -138,6 +166,7 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
 
     create_boards(pages)
     part_and_meet(pages, demo, take_picture)
+    through_netsplit(pages, demo)
     sign_out(pages[0], address)
     assert not errors, errors
     reload_without_network(pages[1])
