@@ -165,6 +165,13 @@ export class Binding {
     this.#isClosed = true;
     this.#stops.forEach((stop) => stop());
     this.#timers.forEach((timer) => clearTimeout(timer));
+    this.hideCaret();
+  }
+
+  /** Stops showing this editor's caret to the others. */
+  hideCaret(): void {
+    clearTimeout(this.#timers.get("presence"));
+    this.#timers.delete("presence");
     if (this.#isHere(this.document.presence)) mergePresence(this.document, { caret: undefined }).catch(() => {});
   }
 

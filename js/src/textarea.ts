@@ -162,6 +162,8 @@ export function bindTextarea<T, const P extends PathOf<T>>(
     on(name, () => area.matches(":focus") && binding.select());
   }
   on("blur", () => options.isLiteral && binding.refresh());
+  // The caret stays while the user is in another window.
+  on("blur", (event) => event.relatedTarget && binding.hideCaret());
   on("scroll", () => editor.overlay.scroll());
   resizes.observe(area);
   return () => (ended.abort(), resizes.disconnect(), binding.close(), editor.overlay.show([]));

@@ -111,6 +111,7 @@ def through_netsplit(pages, demo):
         page.get_by_label("Description").press_sequentially(text)
         page.get_by_label("Column").select_option(name)
     expect(column(cleo, "Done")).to_contain_text("Record a demo")
+    expect(cleo.locator(".dotted-caret")).to_have_count(0)
     until([ann], ON_DEVICE, Doing=["Write the post", "Record a demo"])
     demo.redis(1, "DOT.FAULT", "HEAL")
     until(pages, Doing=["Write the post"])
