@@ -418,7 +418,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 self.at_address(address, &mut |place| place.keep_sibling(found.place, value))
             }
             _ if choice == 0 => self.drop_conflict(found),
-            (ConflictKind::RemovedElement, _) => self.restore_element(found, listed),
+            (ConflictKind::RemovedElement, _) => {
+                self.restore_element(found, listed)?;
+                self.restore_containers(root, address)
+            }
             (ConflictKind::Move, _) => {
                 let wanted = found.wanted.as_ref().filter(|wanted| root.pointer_to(wanted).is_some());
                 let wanted = wanted.ok_or(Error::OutOfRange { index: 1, len: 1 })?;
@@ -485,6 +488,22 @@ impl<A: Actor> Edit<'_, Json<A>> {
             }
         })?;
         self.at_address(array, &mut |array| array.list().restore_item(id))
+    }
+
+    /// Brings back the removed members around a restored element. As remnants, each would ask the same question again.
+    fn restore_containers(&mut self, root: &Json<A>, element: &[Link<A>]) -> Result<(), Error<A>> {
+        for (depth, link) in element.iter().enumerate() {
+            let container = &element[..depth];
+            if matches!(container.last(), Some(Link::Item(_))) && !root.is_present(container) {
+                // That element has a conflict of its own.
+                break;
+            }
+            if root.place_at(container).is_some_and(|place| !place.shows()) {
+                let kind = if matches!(link, Link::Item(_)) { super::Atom::Array } else { super::Atom::Object };
+                self.at_address(container, &mut |place| place.put(kind.clone()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes a listed value beside what this place holds. `path` is that of the place within the value.

@@ -277,3 +277,25 @@ fn undo_in_a_scope_follows_a_later_move_and_leaves_the_other_edits() {
     assert!(a.in_scope("notes").redo().unwrap());
     assert_eq!(a.to_value()["done"][0]["notes"], "milk and eggs");
 }
+
+#[test]
+fn restore_of_an_element_in_a_removed_member_leaves_no_conflict() {
+    for restorers in [1, 2] {
+        let mut docs = pair(json!({"name": "a", "board": {"todo": [{"id": 1, "title": "old"}]}}));
+        docs[0].edit(|root| root.remove_at(&path("board"))).unwrap();
+        docs[1].edit(|root| root.at(&path("board.todo.0.title"), |title| title.set("new"))).unwrap();
+        merged(&mut docs);
+        let conflict = docs[0].all_conflicts().remove(0);
+        for doc in &mut docs[..restorers] {
+            assert!(doc.edit(|root| root.restore(&conflict.id)).unwrap());
+        }
+        merged(&mut docs);
+        assert_eq!(docs[1].to_value(), json!({"name": "a", "board": {"todo": [{"id": 1, "title": "new"}]}}));
+        assert_eq!(docs[1].all_conflicts(), []);
+        if restorers == 1 {
+            docs[0].undo().unwrap();
+            assert_eq!(docs[0].to_value(), json!({"name": "a"}));
+            assert_eq!(docs[0].all_conflicts()[0].values, conflict.values);
+        }
+    }
+}
