@@ -43,6 +43,8 @@ export interface Conflict {
 
 export interface DocumentEvents {
   change: Change[];
+  /** The list of conflicts has changed, perhaps without a change of the value. With a listener, each write costs a search of the whole document. */
+  conflicts: Conflict[];
   status: Status;
   saved: Saved;
   peers: Peer[];
@@ -142,6 +144,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #beforeMigration?: { value: T | null };
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
+  /** The JSON of the conflicts that their listeners know. */
+  #knownConflicts = "";
   #retry?: ReturnType<typeof setTimeout>;
   #retries = 0;
   #unsent = 0;
@@ -229,6 +233,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   override on<Name extends keyof DocumentEvents>(name: Name, listener: (event: DocumentEvents[Name]) => void): () => void {
     if (name === "change") this.#listen();
+    if (name === "conflicts" && !this.hasListeners(name) && !this.#closed) this.#knownConflicts = JSON.stringify(this.allConflicts());
     return super.on(name, listener);
   }
 
@@ -508,6 +513,15 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.emit("change", changes);
   }
 
+  #showConflicts(): void {
+    if (!this.hasListeners("conflicts") || this.#isStale || this.#closed) return;
+    const conflicts = this.allConflicts();
+    const json = JSON.stringify(conflicts);
+    if (json === this.#knownConflicts) return;
+    this.#knownConflicts = json;
+    this.emit("conflicts", conflicts);
+  }
+
   /** Whether a change can apply now. */
   get #isCurrent(): boolean {
     return this.#queued === 0 && !this.#isStale && !this.#closed;
@@ -654,10 +668,14 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     const unread = await this.#log.read(this.#isStale || this.#needsWhole);
     if (this.#rescue) return this.#catchUp();
     this.#rescued = unread.rescued ?? [];
-    if (unread.isWhole) return this.#load(unread);
+    if (unread.isWhole) {
+      this.#load(unread);
+      return this.#showConflicts();
+    }
     this.#logBytes += unread.bytes.length;
     if (unread.bytes.length > 0 && !this.#isStale) this.#needsWhole = !this.#announce(this.#call<boolean>("follow", "0", unread.bytes));
     if (this.#isStale || this.#needsWhole) await this.#catchUp();
+    else if (unread.bytes.length > 0) this.#showConflicts();
   }
 
   /** Takes in what other tabs have stored or rescued. A flush must follow. */
@@ -713,6 +731,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     }
     messages.forEach((message) => this.#channel?.send(message));
     if (this.#channel && written!.length > 0) this.emit("written", undefined);
+    if (written!.length > 0) this.#showConflicts();
     this.#count(unsent);
     this.#appendedBytes = replaces ? 0 : this.#appendedBytes + written!.length;
     if (this.#appendedBytes > APPENDED_BYTES && !this.#closed) this.#saveSoon();

@@ -29,6 +29,10 @@ export class Emitter<Events> {
     return "Dotted";
   }
 
+  protected hasListeners(name: keyof Events): boolean {
+    return Boolean(this.#listeners[name]?.size);
+  }
+
   protected emit<Name extends keyof Events>(name: Name, event: Events[Name]): void {
     const all = this.#listeners[name];
     if (!all?.size) return;

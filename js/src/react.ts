@@ -125,7 +125,7 @@ export function useConflicts<T>(document: Document<T> | undefined, options?: Con
       setFound((old) => (old?.document === document && JSON.stringify(old.all) === JSON.stringify(all) ? old : { document, all }));
     };
     search();
-    return document.on("change", search);
+    return document.on("conflicts", search);
   }, [document, ignored]);
   return found && found.document === document ? found.all : NONE;
 }

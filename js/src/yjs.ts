@@ -11,8 +11,8 @@ import { shareAwareness } from "./yjs/awareness.js";
 import { Content } from "./yjs/content.js";
 import { decodeMember, parse } from "./yjs/updates.js";
 
-/** The type of a place that holds a `Y.Doc`. */
-export type YUpdates = { logs?: Record<string, string>[] };
+/** The type of a place that holds a `Y.Doc`. Its contents are private to the provider. */
+export type YUpdates = object;
 
 export interface ProviderOptions {
   /** By default the provider has its own. */

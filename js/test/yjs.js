@@ -130,18 +130,29 @@ for (const [what, removal] of Object.entries(REMOVALS)) {
       typist.text.insert(4, "and ");
       order.forEach(({ provider }) => provider.destroy());
       await remover.board.edit(removal);
+      let announced = [];
+      remover.board.on("conflicts", (all) => (announced = all));
       for (const { client, board } of order) {
         client.setOnline(true);
         await board.synced();
       }
-      await until(() => remover.board.allConflicts().length > 0);
-      const [{ id, values }] = remover.board.allConflicts();
+      await until(() => announced.length > 0);
+      const [{ id, values }] = announced;
       assert.equal(readYDoc(values[1].body ?? values[1]).getText().toString(), typist.text.toString());
       await remover.board.resolve(id, 1);
-      assert.equal(textOf(remover.board.value), typist.text.toString());
+      assert.deepEqual([textOf(remover.board.value), announced], [typist.text.toString(), []]);
     });
   }
 }
+
+test("large pastes that are deleted do not pile up", async () => {
+  const [{ board, text }] = await start("pastes", 1);
+  for (let round = 0; round < 8; round += 1) {
+    text.insert(0, "x".repeat(100_000));
+    text.delete(0, 100_000);
+  }
+  assert.ok(JSON.stringify(board.value).length < 300_000);
+});
 
 test("other values are reported and kept", async () => {
   const [{ board, text, errors }] = await start("invalid", 1);

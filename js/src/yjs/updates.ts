@@ -9,6 +9,8 @@ import * as Y from "yjs";
 
 /** With this many members, the next write merges some of them. */
 const MAX_MEMBERS = 32;
+/** It does so earlier if those besides the largest have this size, because large pastes may have been deleted again. */
+const MAX_LOOSE_BYTES = 64 * 1024;
 /** `String.fromCharCode` takes its bytes on the stack. */
 const CHUNK_BYTES = 8_192;
 
@@ -75,7 +77,10 @@ export function decodeMember(name: string, value: unknown): Uint8Array {
  * A member is taken once the smaller ones add up to a quarter of its size. So a large one is seldom written again, and the others stay small beside it.
  */
 export function namesToFold(members: ReadonlyMap<string, Uint8Array>): string[] {
-  if (members.size < MAX_MEMBERS) return [];
+  const sizes = [...members.values()].map((update) => update.length);
+  const largest = Math.max(0, ...sizes);
+  const looseBytes = sizes.reduce((sum, size) => sum + size, 0) - largest;
+  if (members.size < MAX_MEMBERS && looseBytes < Math.max(MAX_LOOSE_BYTES, largest / 4)) return [];
   const bySize = [...members].sort(([, one], [, other]) => one.length - other.length);
   let count = 0;
   let smallerBytes = 0;
