@@ -100,6 +100,8 @@ impl Saved<serde_json::Value> {
         let edits = steps.iter().filter(|step| matches!(step.1, Action::Edit(..) | Action::Undo(_))).count();
         if !(REPLICAS..=MAX_REPLICAS).contains(&saved.setup.replicas) {
             Err(format!("a saved failure has {REPLICAS} to {MAX_REPLICAS} replicas"))
+        } else if saved.format == FORMAT_WITH_JOINS && saved.setup.batching.is_none_or(|it| it.size < 2) {
+            Err(format!("a saved failure of format {FORMAT_WITH_JOINS} needs a `batching` with a size of 2 or more"))
         } else if replicas_of(&steps) > saved.setup.replicas {
             Err(format!("a saved step is invalid: the replicas are 0 to {}", saved.setup.replicas - 1))
         } else if edits > EDITS || steps.len() > MAX_STEPS {

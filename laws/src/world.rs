@@ -270,13 +270,15 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             Some(rows) => format!("updates of steps {rows}, joined"),
             None => format!("update of step {}", rows[0]),
         };
-        let again = if view == self.sites[at].view { ", again" } else { "" };
+        let again = if view == self.sites[at].view && batch.len() == 1 { ", again" } else { "" };
         self.begin(at, Some(self.events[last].replica), format!("{} <- {updates}{again}", name(at)))?;
 
         let updates: Vec<&T::Update> = batch.iter().map(|number| &self.events[*number].update).collect();
         let joined = nesting.join(&updates, &mut |first, second| self.subject.join(at, first, second))?;
         self.subject.apply(at, joined.as_ref().unwrap_or(updates[0]))?;
-        self.settle(at, view, "applying an update a second time")
+        let doing =
+            if joined.is_some() { "a join of updates that it has already" } else { "applying an update a second time" };
+        self.settle(at, view, doing)
     }
 
     /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.

@@ -134,6 +134,12 @@ fn saved_failure_of_a_join_is_refused_without_joins() {
 }
 
 #[test]
+#[should_panic(expected = "needs a `batching`")]
+fn saved_failure_that_has_lost_its_batching_is_refused() {
+    Set::<JOIN_CANCELS>::check().replay(&Set::<JOIN_CANCELS>::failure(0).saved.replace("batching", "batchng"));
+}
+
+#[test]
 #[ignore = "exhaustive: many steps"]
 fn bugs_of_wide_sets_and_of_streaks_are_found_from_each_seed() {
     for seed in [0, 1_000_000, 2_000_000, 3_000_000, 4_000_000] {
