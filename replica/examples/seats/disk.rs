@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use redb::{Database, ReadableTable as _, TableDefinition};
-use replica::driver::{Actor, Batch, BatchSeq, Members, MemoryStore};
+use replica::driver::{Actor, Batch, BatchSeq, Incarnation, Members, MemoryStore};
 use serde::{Deserialize, Serialize};
 
 use crate::Outcome;
@@ -16,6 +16,8 @@ const IDENTITY: TableDefinition<'_, (), &[u8]> = TableDefinition::new("identity"
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) actor: Actor,
+    /// The incarnation in which it joined. It replaces the members that had its address before that.
+    pub(crate) joined_in: Incarnation,
     /// `None` until the node belongs to a cluster.
     pub(crate) members: Option<Members>,
 }

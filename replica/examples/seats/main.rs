@@ -23,6 +23,7 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The key of a hash from seats to guests.
 const HALL: &[u8] = b"hall";
+const MAX_TRIES: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -53,7 +54,9 @@ async fn book(node: &Handle, seat: &str, guest: &str) -> Outcome<String> {
     // A service with many keys takes the slot from a hash of the key.
     let mut request = Request::new(PartitionId::of_slot(0), HALL, call);
     request.quorum.kind = QuorumKind::Strict;
+    let mut tries = 0;
     loop {
+        tries += 1;
         match node.request(request.clone()).await? {
             Answer::Written(written) => {
                 let holder = String::from_utf8(written.said.0)?;
@@ -61,8 +64,10 @@ async fn book(node: &Handle, seat: &str, guest: &str) -> Outcome<String> {
                 return Ok(holder);
             }
             // A failed call may have taken effect. This one is idempotent, so it can be sent again.
-            Answer::Failed(_) => tokio::time::sleep(RETRY_PAUSE).await,
-            other => return Err(format!("unexpected answer: {other:?}").into()),
+            Answer::Failed(Failure::NoQuorum { .. } | Failure::NotAnOwner) if tries < MAX_TRIES => {
+                tokio::time::sleep(RETRY_PAUSE).await
+            }
+            other => return Err(format!("cannot book {seat}: {other:?}").into()),
         }
     }
 }

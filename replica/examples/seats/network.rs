@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use replica::driver::{Gossip, Message, NodeId};
 use serde::{Deserialize, Serialize};
@@ -11,11 +12,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::Outcome;
 
 const MAX_FRAME_BYTES: u32 = 256 * 1024 * 1024;
 const QUEUE_LEN: usize = 16 * 1024;
+/// A connection is closed if a frame takes this long. TCP alone would wait for many minutes after a netsplit.
+const FRAME_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Peer {
@@ -74,31 +78,31 @@ impl Network {
     }
 
     /// Waits for a frame, and returns all that have arrived. Cancelling it loses none.
-    pub(crate) async fn receive(&mut self) -> Outcome<Vec<Frame>> {
+    pub(crate) async fn receive(&mut self) -> Vec<Frame> {
         let mut frames = Vec::new();
         while frames.is_empty() {
             tokio::select! {
                 _ = self.inbox.recv_many(&mut frames, QUEUE_LEN) => frames.retain(|frame| frame.to == self.me),
-                accepted = self.listener.accept() => {
-                    let (stream, _) = accepted?;
+                // An error, such as a lack of file descriptors, passes. The next call accepts again.
+                Ok((stream, _)) = self.listener.accept() => {
                     self.tasks.spawn(read_frames(stream, self.to_inbox.clone()));
                 }
                 Some(_closed) = self.tasks.join_next() => {}
             }
         }
-        Ok(frames)
+        frames
     }
 }
 
 async fn read_frames(stream: TcpStream, inbox: mpsc::Sender<Frame>) -> Outcome {
     let mut stream = BufReader::new(stream);
     loop {
-        let len = stream.read_u32().await?;
+        let len = timeout(FRAME_TIME, stream.read_u32()).await??;
         if len > MAX_FRAME_BYTES {
             return Err("the frame is too long".into());
         }
         let mut bytes = vec![0; len as usize];
-        stream.read_exact(&mut bytes).await?;
+        timeout(FRAME_TIME, stream.read_exact(&mut bytes)).await??;
         inbox.send(postcard::from_bytes(&bytes)?).await?;
     }
 }
@@ -107,7 +111,7 @@ async fn write_frames(address: SocketAddr, mut frames: mpsc::Receiver<Frame>) ->
     let mut stream = None;
     while let Some(frame) = frames.recv().await {
         // After a failure, the next frame opens a new connection.
-        stream = write_frame(stream, address, &frame).await.ok();
+        stream = timeout(FRAME_TIME, write_frame(stream, address, &frame)).await.ok().and_then(Result::ok);
     }
     Ok(())
 }

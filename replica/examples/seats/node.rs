@@ -65,6 +65,7 @@ struct Node {
 }
 
 /// Starts a node. With a new file it joins the cluster of `seed`, or else founds one. A new node replaces the member that had its address.
+/// A node that restarts must keep its address.
 pub(crate) async fn start(
     file: PathBuf,
     address: SocketAddr,
@@ -74,14 +75,17 @@ pub(crate) async fn start(
     let listener = TcpListener::bind(address).await?;
     let (disk, stored) = Disk::open(&file)?;
     let new_actor = Actor { node: NodeId(uuid::Uuid::new_v4()), incarnation: Incarnation(0) };
-    let mut identity = stored.unwrap_or(Identity { actor: new_actor, members: None });
+    let mut identity = stored.unwrap_or(Identity { actor: new_actor, joined_in: Incarnation(0), members: None });
     // Dots must never repeat, so each start stores a new incarnation before its first write.
     identity.actor.incarnation = next_incarnation(identity.actor.incarnation);
+    if identity.members.is_none() {
+        identity.joined_in = identity.actor.incarnation;
+    }
     disk.save(&identity)?;
 
     let peer = Peer { id: identity.actor.node, address: listener.local_addr()? };
     let own = own_entry(&identity, peer.address, seed);
-    let cluster = Cluster::new(peer.id, own, identity.members.clone(), DEFAULT_REPLICAS);
+    let cluster = Cluster::new(peer.id, own, identity.members.clone(), DEFAULT_REPLICAS).joined_in(identity.joined_in);
     let core = Core::new(identity.actor, Settings::default(), PartitionId::all(), &disk.store)?;
     let node = Node {
         core: core.with_procedures(procedures),
@@ -139,7 +143,7 @@ impl Node {
             tokio::select! {
                 _ = ticks.tick() => self.on_core(Event::Tick)?,
                 _ = heartbeats.tick() => self.heartbeat(seed)?,
-                frames = self.network.receive() => frames?.into_iter().try_for_each(|frame| self.receive(frame))?,
+                frames = self.network.receive() => frames.into_iter().try_for_each(|frame| self.receive(frame))?,
                 Some(Submission { request, reply_to }) = submitted.recv() => {
                     self.last_request.0 += 1;
                     self.waiting.insert(self.last_request, reply_to);
