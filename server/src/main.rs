@@ -38,6 +38,7 @@ struct Arguments {
 }
 
 const SERVE: &str = "-h shows the usual flags. --help also shows those for TLS, quorums, zones, devices and limits.
+A node's peer port is its client port + 10000.
 
 Each flag can also be set in a file (--config FILE; listen = \"0.0.0.0:6379\") or in the environment
 (DOTTED_LISTEN). Flags override the environment, which overrides the file. --print-config shows each

@@ -4,14 +4,17 @@ use clap::Command;
 
 /// The flags that a first node or cluster needs.
 const USUAL: &str =
-    "config listen http join advertise data in-memory durability name requirepass maxmemory maxmemory-policy";
+    "config print-config listen port http join advertise data durability requirepass unprotected maxmemory";
 
 /// The headings of the other flags. A name that ends in a hyphen is a prefix.
 const GROUPS: [(&str, &str); 9] = [
-    ("Operation", "print-config workers drain-ms log-level log-format slowlog- faults zone-delay-ms"),
-    ("Addresses", "port bind unixsocket unixsocketperm peer-listen peer-advertise"),
-    ("Security", "tls- peer-tls- https requirepass-file protected-mode unprotected aclfile acllog-max-len"),
-    ("Storage", "engine when-damaged appendonly appendfsync save dbfilename rdb-target cache-bytes maxdisk"),
+    ("Operation", "name workers drain-ms log-level log-format slowlog- faults zone-delay-ms"),
+    ("Addresses", "bind unixsocket unixsocketperm peer-listen peer-advertise"),
+    ("Security", "tls- peer-tls- https requirepass-file protected-mode aclfile acllog-max-len"),
+    (
+        "Storage",
+        "in-memory engine when-damaged appendonly appendfsync save dbfilename rdb-target cache-bytes maxdisk maxmemory-policy",
+    ),
     (
         "Redis compatibility",
         "one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel-master notify- \

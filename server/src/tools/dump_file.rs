@@ -125,11 +125,35 @@ fn stage_files(path: &Path, folder: &Path) -> std::io::Result<String> {
     let no_log =
         || std::io::Error::other("the directory has no .manifest file: give a dump.rdb, or a Redis appendonlydir");
     let log = names.iter().find_map(|name| name.strip_suffix(".manifest")).ok_or_else(no_log)?;
+    check_parts(path, log, &names)?;
     for name in names.iter().filter(|name| name.starts_with(log)) {
         copy(&path.join(name), &copies.join(name))?;
     }
     // A server without multi-part AOF support rejects these settings instead of starting empty.
     Ok(format!("appendonly yes\nappenddirname appendonlydir\nappendfilename {log:?}"))
+}
+
+/// Refuses a multi-part AOF that is truncated in a way that the server would load without a warning.
+fn check_parts(directory: &Path, log: &str, names: &[String]) -> std::io::Result<()> {
+    let manifest = std::fs::read_to_string(directory.join(format!("{log}.manifest")))?;
+    let number_of = |suffix: &str| suffix.strip_prefix('.')?.strip_suffix(".incr.aof")?.parse::<u64>().ok();
+    // The manifest may escape the name of the log, but not these.
+    let suffixes: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix(log)).collect();
+    let last_listed = suffixes.iter().filter(|suffix| manifest.contains(**suffix)).filter_map(|it| number_of(it)).max();
+    for suffix in suffixes {
+        let name = format!("{log}{suffix}");
+        let is_empty = directory.join(&name).metadata()?.len() == 0;
+        if is_empty && suffix.ends_with(".base.rdb") && manifest.contains(suffix) {
+            return Err(std::io::Error::other(format!("the AOF is truncated: {name} is empty")));
+        }
+        // A rewrite can leave earlier parts behind, but no later one.
+        if !is_empty && number_of(suffix) > last_listed {
+            return Err(std::io::Error::other(format!(
+                "the manifest is truncated or outdated: it does not list {name}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Copies a file without its permissions, so that the copy is writable.

@@ -67,7 +67,10 @@ impl FromStr for Origin {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let is_folder = Path::new(text).is_dir() && (text.contains('/') || text.starts_with("appendonly"));
-        if is_folder || text.starts_with(['/', '.']) || text.ends_with(".rdb") || text.ends_with(".aof") {
+        let mut entries = std::fs::read_dir(text).into_iter().flatten().flatten();
+        let has_manifest = entries.any(|entry| entry.path().extension().is_some_and(|ending| ending == "manifest"));
+        if is_folder || has_manifest || text.starts_with(['/', '.']) || text.ends_with(".rdb") || text.ends_with(".aof")
+        {
             return Ok(Self::Files(text.into()));
         }
         text.parse().map(Self::Server)

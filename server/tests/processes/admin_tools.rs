@@ -214,6 +214,14 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     assert!(error_of(&import("absent.rdb", &[])).contains("cannot be read"));
     assert!(error_of(&import(".", &[])).contains("no .manifest"));
 
+    for name in ["appendonly.aof.manifest", "appendonly.aof.1.base.rdb"] {
+        let path = data.path().join("appendonlydir").join(name);
+        let whole = std::fs::read(&path).unwrap();
+        let first_line = whole.split_inclusive(|byte| *byte == b'\n').next().unwrap();
+        std::fs::write(&path, if name.ends_with("manifest") { first_line } else { b"" }).unwrap();
+        assert!(error_of(&import("appendonlydir", &[])).contains("is truncated"), "{name}");
+        std::fs::write(&path, whole).unwrap();
+    }
     let transaction = [request(&["MULTI"]), request(&["SET", "lost", "v"]), request(&["EXEC"])].concat();
     for len in (1..transaction.len()).step_by(3).chain([transaction.len() - request(&["EXEC"]).len()]) {
         std::fs::write(data.path().join("cut.aof"), [&old_log, &transaction[..len]].concat()).unwrap();

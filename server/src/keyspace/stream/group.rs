@@ -55,7 +55,7 @@ pub struct Delivery {
     pub consumer: ByteString,
 }
 
-/// A note of a copied stream, as far as Redis has such a thing.
+/// A piece of a consumer group's state that Redis has too, decoded from a note of a copied stream.
 pub(crate) enum GroupRecord<'n> {
     Progress {
         last: EntryId,
