@@ -35,6 +35,7 @@ enum Cycle {
     Churn,
 }
 
+const STORED: &str = "bytes stored";
 const EXPORTED: &str = "bytes exported";
 /// In a cluster, a document gains an actor with each restart of a node that edits it. Reusing one could lose edits, as the
 /// test `nodes_that_share_an_actor_lose_an_edit` of `crdt` shows.
@@ -42,7 +43,7 @@ const ACTOR_BYTES: u64 = 60;
 
 /// The name of each figure, and a growth that is too little to count.
 const FIGURES: [(&str, u64); 7] = [
-    ("bytes stored", 60),
+    (STORED, 60),
     // The stored bytes of a document rise and fall with its log of changes, which hides a slow growth.
     (EXPORTED, 60),
     ("intervals in the clock", 3),
@@ -173,7 +174,7 @@ fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     FIGURES.iter().enumerate().find_map(|(at, (name, slack))| {
         let early = history[..PERIODS / 4].iter().map(|figures| figures[at]).max()?;
         let late = history[PERIODS * 3 / 4..].iter().map(|figures| figures[at]).min()?;
-        let gains_actors = life == Life::Restarts && row.fixture == "json" && *name == EXPORTED;
+        let gains_actors = life == Life::Restarts && row.fixture == "json" && [STORED, EXPORTED].contains(name);
         // The three cores share one cache of documents, so each restart counts.
         let actors_bytes = if gains_actors { ACTOR_BYTES * (PERIODS / 2 + 1) as u64 } else { 0 };
         (late > early + early / 8 + slack + actors_bytes)
