@@ -181,16 +181,13 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         if !setup.clocks.is_empty() && !self.subject.has_clock() {
             return Err(Error::Unusable("the saved failure needs a type whose clock can be set".to_owned()));
         }
-        if setup.batching.is_some() {
-            if !self.subject.joins() {
-                return Err(Error::Unusable("the saved failure needs a type that can join updates".to_owned()));
-            }
-            // The sync would add to the last batches, and could so hide the failure.
-            let bound = self.settings.bound;
-            self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup.clone(), bound, None))?;
+        if setup.batching.is_some() && !self.subject.joins() {
+            return Err(Error::Unusable("the saved failure needs a type that can join updates".to_owned()));
         }
-        schedule::sync(&mut steps, setup.replicas, 0, abilities, false);
+        // It first runs as it was saved. The sync could hide a failure that shows only in the last batch or the final check.
         let bound = self.settings.bound;
+        self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup.clone(), bound, None))?;
+        schedule::sync(&mut steps, setup.replicas, 0, abilities, false);
         let edits = self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup, bound, None))?;
         require_edits(edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
     }
