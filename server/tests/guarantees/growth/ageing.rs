@@ -36,6 +36,7 @@ enum Cycle {
 }
 
 const STORED: &str = "bytes stored";
+const LOGGED: &str = "bytes logged";
 const EXPORTED: &str = "bytes exported";
 /// In a cluster, a document gains an actor with each restart of a node that edits it. Reusing one could lose edits, as the
 /// test `nodes_that_share_an_actor_lose_an_edit` of `crdt` shows.
@@ -48,7 +49,7 @@ const FIGURES: [(&str, u64); 7] = [
     (EXPORTED, 60),
     ("intervals in the clock", 3),
     ("bytes of context", 100),
-    ("bytes logged", 200),
+    (LOGGED, 200),
     ("records", 20),
     ("bytes allocated", 20_000),
 ];
@@ -174,9 +175,15 @@ fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     FIGURES.iter().enumerate().find_map(|(at, (name, slack))| {
         let early = history[..PERIODS / 4].iter().map(|figures| figures[at]).max()?;
         let late = history[PERIODS * 3 / 4..].iter().map(|figures| figures[at]).min()?;
-        let gains_actors = life == Life::Restarts && row.fixture == "json" && [STORED, EXPORTED].contains(name);
+        let copies_of_actors = match *name {
+            _ if life != Life::Restarts || row.fixture != "json" => 0,
+            STORED | EXPORTED => 1,
+            // Each node logs the whole document.
+            LOGGED if row.name() == "JSON.COMPACT" => 3,
+            _ => 0,
+        };
         // The three cores share one cache of documents, so each restart counts.
-        let actors_bytes = if gains_actors { ACTOR_BYTES * (PERIODS / 2 + 1) as u64 } else { 0 };
+        let actors_bytes = copies_of_actors * ACTOR_BYTES * (PERIODS / 2 + 1) as u64;
         (late > early + early / 8 + slack + actors_bytes)
             .then(|| format!("{} on a {}, {cycle:?}: {late} {name}, from {early}", row.command, row.fixture))
     })
