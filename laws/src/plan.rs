@@ -29,7 +29,7 @@ enum Shape {
     Swarm,
     /// A few elements, and then streaks of one kind of command.
     Streaks,
-    /// The same with so many elements.
+    /// This number of insertions, and then streaks of one kind of command.
     Wide(usize),
 }
 

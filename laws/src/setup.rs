@@ -1,4 +1,4 @@
-//! What is fixed for a whole run: the number of replicas, how their clocks go, and whether updates are joined.
+//! The settings of one run: the number of replicas, the skew of their clocks, and whether updates are joined.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};

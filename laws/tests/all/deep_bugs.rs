@@ -90,8 +90,7 @@ fn time_that_compares_as_text_is_found_after_twenty_edits_and_after_ninety() {
 fn time_that_overflows_a_byte_is_found_and_replays_and_its_table_is_short() {
     Register::<0, 1_000, false>::check().run();
     let failure = failure_of(Register::<0, 256, false>::check());
-    // If two replicas share the writes, the deliveries are steps too.
-    assert!((257..540).contains(&failure.diagram.rows.len()) && failure.to_string().lines().count() < 30, "{failure}");
+    assert!((257..320).contains(&failure.diagram.rows.len()) && failure.to_string().lines().count() < 30, "{failure}");
     assert!(std::panic::catch_unwind(|| Register::<0, 256, false>::check().replay(&failure.saved)).is_err());
 }
 

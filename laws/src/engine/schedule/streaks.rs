@@ -9,6 +9,8 @@ use crate::engine::{Action, Step};
 
 /// The most commands that are drawn to find a wanted one.
 const MAX_DRAWS: usize = 32;
+/// A longer fill has one author, and draws each command anew. Otherwise a bug often shows only after hundreds of deliveries.
+const MAX_VARIED_EDITS: usize = 150;
 
 /// Returns the first word of a command, such as `Insert`.
 fn kind_of(command: &impl Debug) -> String {
@@ -20,7 +22,7 @@ impl<C: Clone + Debug> Drawing<'_, C> {
     pub(crate) fn fill(&mut self, edits: usize, adds: &dyn Fn(&C) -> bool) {
         let example = self.draw_until(adds);
         // A container can outgrow a limit by an edit, or only by a merge.
-        let authors = if self.random.u8(..3) == 0 { 2 } else { 1 };
+        let authors = if self.random.u8(..3) == 0 && edits <= MAX_VARIED_EDITS { 2 } else { 1 };
         for author in 0..authors {
             self.streak(self.active[author], edits.div_ceil(authors), &example);
         }
@@ -49,7 +51,7 @@ impl<C: Clone + Debug> Drawing<'_, C> {
     /// Appends edits of the example's kind. In one streak of three they also have its arguments.
     fn streak(&mut self, at: usize, edits: usize, example: &C) {
         let kind = kind_of(example);
-        let is_exact = self.random.u8(..3) == 0;
+        let is_exact = self.random.u8(..3) == 0 && edits <= MAX_VARIED_EDITS;
         for _ in 0..edits {
             let command = if is_exact { example.clone() } else { self.draw_until(&|it| kind_of(it) == kind) };
             let label = self.label();
