@@ -174,7 +174,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         if durable.note().is_empty() && !durable.unflushed_history().version.is_empty() {
             return Err(OpenError::OtherType { storage: name });
         }
-        let (confirmed, presence) = (metadata.confirmed, Vec::new());
+        let confirmed = metadata.confirmed;
+        let presence = Vec::new();
         let mut device = Self {
             durable,
             metadata,

@@ -108,7 +108,8 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn absorb(&mut self, mut other: Self, base: &Self) -> Result<(), DeviceError> {
-        let (ours, theirs) = (&self.metadata.lives, &other.metadata.lives);
+        let ours = &self.metadata.lives;
+        let theirs = &other.metadata.lives;
         if self.metadata.is_deleting || (!ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(theirs)) {
             return Ok(());
         }
