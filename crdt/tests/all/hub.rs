@@ -429,7 +429,7 @@ fn device_rebases_its_edits_after_their_anchors_were_compacted() {
     assert!(!down.iter().chain(&node.parts).any(|bytes| bytes.windows(6).any(|it| it == b"secret")));
 }
 
-/// This is why a node of a cluster takes a new actor after a restart, although each one takes room in the document.
+/// This is why a node takes a new actor after a restart, although each one takes room in the document.
 #[test]
 fn nodes_that_share_an_actor_lose_an_edit() {
     let members_after = |actors: [u64; 2]| {

@@ -1,7 +1,8 @@
 //! Keeps decoded documents, so that an edit costs what it touches. The key's digest shows whether one is current.
 //!
 //! The coordinator edits as a random actor, which it keeps only while the document ends in its own last change.
-//! In a cluster it takes a new one after a restart: a peer may hold changes that its disk has lost, or a copy of that disk may be running.
+//! It takes a new one after each restart, because a peer may hold changes that its disk has lost. That holds for a single node too:
+//! its disk may be a copy from before it had peers.
 
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
@@ -285,9 +286,7 @@ impl OpenDocument<'_> {
         make: impl FnOnce(&mut Document, &mut Author, &Keys<'_, '_>) -> Result<Part, Failure>,
     ) -> Result<Result<(), Problem>, Failure> {
         let id = xxh3_64(&self.name);
-        let (known, process_salt) = self.cache.with(|cache| (cache.authors.pop(&id), cache.salt));
-        // A single node has the only copy of a document without devices, so its actor can outlive the process.
-        let salt = if keys.is_alone() { xxh3_64(keys.next_dot().actor.node.0.as_bytes()) } else { process_salt };
+        let (known, salt) = self.cache.with(|cache| (cache.authors.pop(&id), cache.salt));
         // A new actor each time that the author is forgotten would make the document grow with every edit.
         let life = self.anchors.first().filter(|_| self.records_devices && !self.has_devices);
         let resumed = life.map(|life| Author::resume(ActorId(xxh3_64_with_seed(life, salt ^ id)), &self.hub));

@@ -1,4 +1,4 @@
-//! Repeats every write of `rows.txt` on real cores. With the same live data, it must cost as much later as at first.
+//! Repeats every write of `rows.txt` on three nodes. With the same live data, it must cost as much later as at first.
 
 use std::sync::LazyLock;
 
@@ -20,8 +20,6 @@ enum Life {
     Busy,
     /// In each period a node restarts, and a day passes.
     Restarts,
-    /// The same on a single node.
-    RestartsAlone,
     NodeDown,
 }
 
@@ -38,7 +36,7 @@ enum Cycle {
 const STORED: &str = "bytes stored";
 const LOGGED: &str = "bytes logged";
 const EXPORTED: &str = "bytes exported";
-/// In a cluster, a document gains an actor with each restart of a node that edits it. Reusing one could lose edits, as the
+/// A document gains an actor with each restart of a node that edits it. Reusing one could lose edits, as the
 /// test `nodes_that_share_an_actor_lose_an_edit` of `crdt` shows.
 const ACTOR_BYTES: u64 = 60;
 
@@ -124,10 +122,6 @@ impl Subject<'_> {
             for _ in 0..if self.cycle == Cycle::Repeat { 6 } else { 1 } {
                 self.run_cycle();
             }
-        } else if life == Life::RestartsAlone {
-            self.nodes.stop(0);
-        }
-        if matches!(life, Life::Restarts | Life::RestartsAlone) {
             self.nodes.resume();
             self.nodes.advance_wall_clock(DAY_MS);
             self.nodes.tick(10);
@@ -154,7 +148,7 @@ impl Subject<'_> {
 /// Describes the first figure that has grown.
 fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
     let fill = if row.fixture == "sketch" { vec!["PFADD k m1".to_owned()] } else { fixture(row.fixture, SIZE).0 };
-    let nodes = Nodes::new(if life == Life::RestartsAlone { 1 } else { 3 });
+    let nodes = Nodes::new(3);
     let mut subject = Subject { row, cycle, fill, nodes, count: 0 };
     add_shared_data(&mut subject.nodes);
     if life == Life::NodeDown {
@@ -214,12 +208,6 @@ fn no_write_gets_dearer_with_use() {
 #[ignore = "long: needs an optimized build"]
 fn no_write_gets_dearer_with_restarts() {
     check(Life::Restarts, &[Cycle::Repeat, Cycle::Reuse]);
-}
-
-#[test]
-#[ignore = "long: needs an optimized build"]
-fn no_write_gets_dearer_with_restarts_of_a_single_node() {
-    check(Life::RestartsAlone, &[Cycle::Repeat]);
 }
 
 #[test]

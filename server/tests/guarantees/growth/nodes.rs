@@ -85,7 +85,7 @@ impl Nodes {
         self.start_ms += ms;
     }
 
-    /// Stops a node, and lets the others notice.
+    /// Stops a node of a cluster, and lets the others notice.
     pub fn stop(&mut self, at: usize) {
         self.down = Some(at);
         self.announce(None);
@@ -118,7 +118,7 @@ impl Nodes {
     }
 
     fn first_up(&self) -> usize {
-        usize::from(self.down == Some(0) && self.replicas.len() > 1)
+        usize::from(self.down == Some(0))
     }
 
     /// Returns the size of the keys, and the number of intervals in the clock.
