@@ -34,7 +34,12 @@ impl<'c> Sorted<'c> {
     /// Sorts a core's checkpoint. Of two edits of a key the later counts, and no edit precedes the removal of its prefix.
     pub(crate) fn of_checkpoint(changes: Changes<'c>) -> Self {
         let removed_prefixes = changes.iter().filter(|it| it.is_prefix).map(|it| it.key).collect();
-        let mut edits: Vec<_> = changes.iter().filter(|it| !it.is_prefix).map(|it| (it.key, it.value)).collect();
+        let unsorted: Vec<_> = changes.iter().filter(|it| !it.is_prefix).map(|it| (it.key, it.value)).collect();
+        // A core lists each table of a partition nearly in order. With those lists in order, little is left to sort.
+        let mut tables: Vec<_> = unsorted.chunk_by(|one, next| table_of(one.0) == table_of(next.0)).collect();
+        tables.sort_by_key(|edits| table_of(edits[0].0));
+        let mut edits = tables.concat();
+        drop(unsorted);
         edits.sort_by_key(|(key, _)| *key);
         edits.dedup_by(|later, earlier| (later.0 == earlier.0).then(|| *earlier = *later).is_some());
         Self { removed_prefixes, edits }
@@ -43,6 +48,11 @@ impl<'c> Sorted<'c> {
     pub(super) fn is_empty(&self) -> bool {
         self.removed_prefixes.is_empty() && self.edits.is_empty()
     }
+}
+
+/// Returns the first bytes of a key, which name its table and partition.
+fn table_of(key: &[u8]) -> Option<&[u8; 3]> {
+    key.first_chunk()
 }
 
 /// Removes the records with these prefixes.
