@@ -513,9 +513,7 @@ impl Core {
         self.expire_requests(turn);
         self.begin_pipeline_round(turn);
         self.read_repairs.clear();
-        if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
-            self.truncate_logs(turn);
-        }
+        self.shorten_logs(turn);
         self.scrub(turn);
         self.recompute_usage();
     }

@@ -18,12 +18,12 @@ use crate::record::DotTable;
 use crate::store::Txn;
 use crate::wal;
 
-/// The most records that one step deletes.
-pub(super) const MAX_PRUNED_PER_STEP: usize = 4_096;
+/// The records that one step may delete or measure, beyond as many as the tick has added. So it keeps pace with writes.
+const RECORDS_PER_STEP: usize = 4_096;
+/// A step takes no more even after one huge write, because requests wait for it.
+const MAX_RECORDS_PER_STEP: usize = 65_536;
 /// Stable entries are deleted once there are this many, or all are stable. A scan costs the same for few as for many.
 const MIN_EVENTS_TO_PRUNE: u64 = 32;
-/// The number of records from before the start that are measured per round.
-const MEASURED_PER_ROUND: usize = 4_096;
 /// The size of the buffer of new entries.
 const BUFFER_BYTES: usize = 32 * 1024;
 /// Its capacity after the first entry.
@@ -41,6 +41,8 @@ pub(super) struct DotLog {
     prunable_dots: Context,
     /// The entries that have no record yet, as events of the write-ahead log.
     buffer: Vec<u8>,
+    /// The number of entries that have become records since the last tick.
+    recent_records: usize,
 }
 
 /// Progress in measuring the log that existed at the start.
@@ -96,13 +98,20 @@ impl DotLog {
     /// Empties the buffer, and passes the path and value of each entry's record to `put`.
     pub(super) fn store_buffer(&mut self, partition: PartitionId, mut put: impl FnMut(&[u8], &[u8])) {
         let mut bytes = 0;
+        let mut records = 0;
         for (dot, place) in self.buffered() {
             let path = DotTable::Log.record(partition, &dot);
             bytes += self.measured_size(&path, place.len());
+            records += 1;
             put(&path, place);
         }
+        self.recent_records += records;
         self.measured_bytes += bytes;
         self.buffer = Vec::new();
+    }
+
+    fn step_limit(&self) -> usize {
+        (RECORDS_PER_STEP + self.recent_records).min(MAX_RECORDS_PER_STEP)
     }
 
     /// Returns whether the measurement has passed this record.
@@ -150,6 +159,16 @@ impl Partition {
         self.log.measured_bytes + self.log.buffer.len() as u64
     }
 
+    /// Returns whether more than one step may be left to prune or to measure.
+    pub(crate) fn has_log_backlog(&self) -> bool {
+        self.log.prunable_dots.len() > RECORDS_PER_STEP as u64 || matches!(self.log.measure_progress, Measured::UpTo(_))
+    }
+
+    /// Starts the next tick's count of new log records.
+    pub(crate) fn reset_pruning_pace(&mut self) {
+        self.log.recent_records = 0;
+    }
+
     pub(crate) fn is_measuring_log(&self) -> bool {
         !matches!(self.log.measure_progress, Measured::All)
     }
@@ -165,22 +184,23 @@ impl Partition {
         let mut bytes = 0;
         let mut records = 0;
         let mut last = None;
+        let limit = self.log.step_limit();
         txn.scan(&table, &start, &mut |path, place| {
             bytes += (path.len() + place.len()) as u64;
             records += 1;
             last = Some(path.to_vec());
-            if records < MEASURED_PER_ROUND { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if records < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         self.log.measured_bytes += bytes;
         self.log.measure_progress = match last {
-            Some(last) if records == MEASURED_PER_ROUND => Measured::UpTo(last),
+            Some(last) if records == limit => Measured::UpTo(last),
             _ => Measured::All,
         };
         Ok(())
     }
 
     /// Deletes stable entries, if there are enough of them.
-    pub(super) fn prune_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+    pub(crate) fn prune_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let is_due =
             self.log.prunable_dots.len() >= MIN_EVENTS_TO_PRUNE || self.stability.stable().covers(&self.meta.clock);
         if is_due { self.prune_all_stable(txn) } else { Ok(()) }
@@ -228,6 +248,7 @@ impl Partition {
     }
 
     fn prune_records(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
+        let limit = self.log.step_limit();
         let mut paths = Vec::new();
         let mut done = Context::new();
         let mut bytes = 0;
@@ -238,7 +259,7 @@ impl Partition {
                 if key > last.as_slice() {
                     return ControlFlow::Break(());
                 }
-                if paths.len() == MAX_PRUNED_PER_STEP {
+                if paths.len() == limit {
                     last_pruned = paths.last().cloned();
                     return ControlFlow::Break(());
                 }

@@ -11,6 +11,7 @@ mod forwarding;
 mod handover;
 mod hedged_reads;
 mod large_keys;
+mod log_pruning;
 mod map_reduce;
 mod missing_writes_metric;
 mod partition_transfer;

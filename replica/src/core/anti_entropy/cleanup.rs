@@ -1,11 +1,11 @@
 //! Prunes what no replica needs any more, and keeps the logs within their limit.
 
-use crate::core::{Core, TurnState};
+use crate::core::{Core, TICKS_PER_ROUND, TurnState};
 use crate::id::{Incarnation, PartitionId};
 use crate::layout::View;
 use crate::partition::Partition;
 
-/// The most logs that are truncated per tick while their total size is over the limit.
+/// The most logs that a tick truncates, or prunes outside their rounds.
 const LOGS_PER_TICK: usize = 8;
 
 impl Core {
@@ -48,8 +48,29 @@ impl Core {
         }
     }
 
+    /// Runs a tick's share of the pruning and the truncation of logs.
+    pub(in crate::core) fn shorten_logs(&mut self, turn: &mut TurnState<'_>) {
+        // A hot partition logs more in a round than the round's own step deletes.
+        let behind = self.partitions.iter().filter(|local| local.has_log_backlog() && !self.jobs.is_busy(local.id));
+        let mut logs: Vec<(u64, PartitionId)> = behind.map(|local| (local.log_bytes(), local.id)).collect();
+        logs.sort_unstable();
+        for (_, partition) in logs.into_iter().rev().take(LOGS_PER_TICK) {
+            // The partition's round repeats a step that fails, and raises the alarm.
+            let _ = self.transact(turn, partition, |local, txn| {
+                local.measure_log(txn)?;
+                local.prune_stable(txn)
+            });
+        }
+        if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
+            self.truncate_logs(turn);
+        }
+        for local in self.partitions.iter_mut() {
+            local.reset_pruning_pace();
+        }
+    }
+
     /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
-    pub(in crate::core) fn truncate_logs(&mut self, turn: &mut TurnState<'_>) {
+    fn truncate_logs(&mut self, turn: &mut TurnState<'_>) {
         let locals = self.partitions.iter().filter(|local| local.cluster.is_replica && !self.jobs.is_busy(local.id));
         let mut logs: Vec<(u64, PartitionId)> = locals.map(|local| (local.log_bytes(), local.id)).collect();
         let mut total_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
