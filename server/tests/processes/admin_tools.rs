@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::support::{Client, Process, Redis, dotted, error_of, request, stdout_of, three_nodes};
+use crate::support::{Client, Process, Redis, dotted, dotted_path, error_of, request, stdout_of, three_nodes};
 
 /// Keys of every type, some of more than a page.
 fn fill(client: &mut Client) {
@@ -204,6 +204,12 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
         assert!(client.run("TTL k").parse::<i64>().unwrap() > 900);
         client.run("FLUSHALL");
     }
+    // A folder with a manifest is no host, whatever its name.
+    std::os::unix::fs::symlink("appendonlydir", data.path().join(&node.address)).unwrap();
+    let mut beside = std::process::Command::new(dotted_path());
+    beside.current_dir(data.path()).args(["import", &node.address, "--node", &node.address]);
+    assert_eq!(stdout_of(&beside.output().unwrap()), "3 keys imported\n");
+    client.run("FLUSHALL");
     assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
     assert!(error_of(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");

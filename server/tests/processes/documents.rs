@@ -202,3 +202,36 @@ fn document_that_is_set_again_and_again_stays_small() {
     let bytes: usize = client.run("MEMORY USAGE d").parse().unwrap();
     assert!(bytes < 20_000, "{bytes}");
 }
+
+/// The copy of the disk shows a node without peers, which cannot know that a peer holds its later edits.
+#[test]
+#[ignore = "long: waits for a join and for anti-entropy"]
+fn edits_survive_the_rollback_of_a_disk_to_before_a_join() {
+    let data = tempfile::tempdir().unwrap();
+    let [first, copy, second] = ["first", "copy", "second"].map(|name| data.path().join(name));
+    let stop = |mut node: Process| {
+        node.terminate();
+        assert!(node.wait().success());
+        node.address.clone()
+    };
+    let a = Process::serve(&first, &[]);
+    assert_eq!(a.client().run("JSON.SET d $ {}"), "OK");
+    let address = stop(a);
+    stdout_of(&std::process::Command::new("cp").arg("-r").args([&first, &copy]).output().unwrap());
+
+    let a = Process::serve(&first, &["--listen", &address]);
+    assert_eq!(a.client().run("JSON.SET d $.before 1"), "OK");
+    let b = Process::serve(&second, &["--join", &a.peer_address()]);
+    until_synced(&[&a, &b]);
+    let other_address = stop(b);
+    stop(a);
+
+    std::fs::remove_dir_all(&first).unwrap();
+    std::fs::rename(&copy, &first).unwrap();
+    let a = Process::serve(&first, &["--listen", &address]);
+    assert_eq!(a.client().run("JSON.SET d $.after 1"), "OK");
+    let b = Process::serve(&second, &["--listen", &other_address]);
+    for node in [&a, &b] {
+        node.client().until("JSON.GET d", |value| value.contains("\"before\":1") && value.contains("\"after\":1"));
+    }
+}
