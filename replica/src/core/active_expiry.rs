@@ -16,12 +16,18 @@ use crate::store::Txn;
 const KEYS_PER_SWEEP: usize = 32;
 /// The pause between sweeps, which leaves time for clients.
 const SWEEP_PAUSE_MS: u64 = 1;
+/// Each time that writes add this many TTLs, one sweep runs without a pause. So sweeps keep pace with writes.
+const TTLS_PER_EXTRA_SWEEP: usize = KEYS_PER_SWEEP / 2;
+/// No more run at once even after one huge write, because requests wait for them.
+const MAX_EXTRA_SWEEPS: usize = 512;
 
 /// The queue of partitions with expired keys.
 #[derive(Debug, Default)]
 pub(super) struct ActiveExpiry {
     due_partitions: VecDeque<PartitionId>,
     next_sweep_ms: u64,
+    /// The TTLs that were added while the next sweep has waited.
+    new_ttls: usize,
     /// Keys removed since the count was last taken.
     expired_keys: u64,
     /// See [`Core::set_late_nodes`].
@@ -32,6 +38,13 @@ impl ActiveExpiry {
     pub(super) fn add(&mut self, partition: PartitionId) {
         if !self.due_partitions.contains(&partition) {
             self.due_partitions.push_back(partition);
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_new_ttls(&mut self, count: usize) {
+        if !self.due_partitions.is_empty() {
+            self.new_ttls += count;
         }
     }
 
@@ -46,18 +59,20 @@ impl ActiveExpiry {
 }
 
 impl Core {
-    /// Sweeps the next partition in the queue, if a sweep is due.
+    /// Sweeps the next partitions in the queue, if a sweep is due.
     pub(super) fn sweep_next(&mut self, turn: &mut TurnState<'_>) {
         if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > turn.now.mono_ms) {
             return;
         }
-        let (Some(view), Some(partition)) = (self.view.clone(), self.active_expiry.due_partitions.pop_front()) else {
-            return;
-        };
+        let Some(view) = self.view.clone() else { return };
         self.active_expiry.next_sweep_ms = turn.now.mono_ms + SWEEP_PAUSE_MS;
-        // No separate edits: the event may just have rewritten one of these keys.
-        if !self.jobs.is_busy(partition) {
-            self.expire_keys(turn, &view, partition);
+        let extra_sweeps = std::mem::take(&mut self.active_expiry.new_ttls) / TTLS_PER_EXTRA_SWEEP;
+        for _ in 0..=extra_sweeps.min(MAX_EXTRA_SWEEPS) {
+            let Some(partition) = self.active_expiry.due_partitions.pop_front() else { break };
+            // No separate edits: the event may just have rewritten one of these keys.
+            if !self.jobs.is_busy(partition) {
+                self.expire_keys(turn, &view, partition);
+            }
         }
     }
 

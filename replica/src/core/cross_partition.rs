@@ -230,7 +230,9 @@ impl Core {
     fn number_batches(cores: &mut [&mut Core], spanned: &SpanOutcome) -> SmallVec<[bool; 8]> {
         let number_batch = |core: &mut &mut Core| {
             for (id, before) in &spanned.touched_partitions {
-                core.partitions.get(*id).into_iter().for_each(|it| core.storage_usage.adjust(*before, it.size()));
+                let Some(local) = core.partitions.get_mut(*id) else { continue };
+                core.storage_usage.adjust(*before, local.size());
+                core.active_expiry.note_new_ttls(std::mem::take(&mut local.cleanup.new_ttls));
             }
             let mut has_batch = false;
             for id in &spanned.changed_partitions {

@@ -52,6 +52,7 @@ impl Core {
             }
         };
         self.storage_usage.adjust(size, local.size());
+        self.active_expiry.note_new_ttls(std::mem::take(&mut local.cleanup.new_ttls));
         outcome
     }
 

@@ -94,7 +94,7 @@ impl Partition {
         }
         let until_ms = if which == Evictable::KeysWithTtl { u64::MAX } else { now_ms };
         keys.extend(self.due_between(txn, (0, until_ms), count)?.0.into_iter().map(|(_, key)| key));
-        keys.extend(self.keys_with_due_fields(txn, now_ms)?.into_iter().take(count).map(|(_, key)| key));
+        keys.extend(self.due_field_times(txn, now_ms, count)?.into_iter().map(|(_, key)| key));
         keys.retain(|key| !feed::is_hidden(key));
         keys.into_iter().filter_map(|key| self.candidate(txn, key, which, now_ms).transpose()).collect()
     }

@@ -66,6 +66,7 @@ impl Partition {
     /// Keeps the index in step with a key's TTL cell.
     pub(super) fn reindex_ttl(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, after_ms: Option<u64>) {
         if before_ms != after_ms {
+            self.cleanup.new_ttls += usize::from(before_ms.is_none());
             before_ms.into_iter().for_each(|at_ms| txn.remove(&record::expiry_entry(self.id, at_ms, key)));
             after_ms.into_iter().for_each(|at_ms| txn.put(&record::expiry_entry(self.id, at_ms, key), &[]));
             self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain(after_ms).min();
@@ -109,7 +110,7 @@ impl Partition {
         Ok((listed, next?))
     }
 
-    /// Up to `count` keys that are due by then, which the caller sweeps.
+    /// Up to `count` keys that are due by then, and as many times of fields, which the caller sweeps.
     pub(crate) fn due_keys(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<DueKeys, StoreError> {
         let (listed, next_ms) = self.due_between(txn, (0, until_ms), count)?;
         self.caches.next_expiry_ms = next_ms;
@@ -124,18 +125,13 @@ impl Partition {
                 self.is_dirty = true;
             }
         }
-        for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
+        for (at_ms, key) in self.due_field_times(txn, until_ms, count)? {
             self.correct_field_index(txn, &key, at_ms)?;
-            match keys.iter_mut().find(|(_, listed)| *listed == key) {
-                Some((listed_ms, _)) if at_ms < *listed_ms => {
-                    // The key's own TTL is left for the next sweep.
-                    self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain([*listed_ms]).min();
-                    *listed_ms = at_ms;
-                }
-                Some(_) => {}
-                None => keys.push((at_ms, key)),
-            }
+            keys.push((at_ms, key));
         }
+        // A key and its fields expire in the order of their TTLs.
+        keys.sort_unstable();
+        keys.dedup();
         Ok(keys)
     }
 
@@ -147,7 +143,7 @@ impl Partition {
         cells: u64,
     ) -> Result<bool, StoreError> {
         let (listed, _) = self.due_between(txn, (0, until_ms), count)?;
-        for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
+        for (at_ms, key) in self.due_field_times(txn, until_ms, count)? {
             if self.due_fields(txn, &key, at_ms)?.len() as u64 > cells {
                 return Ok(true);
             }
@@ -252,7 +248,7 @@ impl Partition {
             }
         }
         let mut by_fields = PerNamespace::default();
-        for (_, key) in self.keys_with_due_fields(txn, now_ms)? {
+        for key in self.keys_with_due_fields(txn, now_ms)? {
             if !cache.key_hashes.contains(&hash_of(&key)) && is_hidden(&self.open(txn, &key)?)? {
                 by_fields[Namespace::split(&key).0.index()] += 1;
             }

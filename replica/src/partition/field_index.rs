@@ -54,18 +54,39 @@ pub(super) struct DueFields {
     /// No unread index entry is earlier than this. `None`: there is none.
     next_expiry_ms: Option<u64>,
     by_key: HashMap<Vec<u8>, KeyDueFields>,
+    /// Each time in `by_key` with its key, in the order of their sweeps.
+    by_time: BTreeSet<(u64, Vec<u8>)>,
 }
 
 impl Default for DueFields {
     fn default() -> Self {
-        Self { scanned_until_ms: 0, next_expiry_ms: Some(0), by_key: HashMap::new() }
+        Self { scanned_until_ms: 0, next_expiry_ms: Some(0), by_key: HashMap::new(), by_time: BTreeSet::new() }
     }
 }
 
 impl DueFields {
     /// Returns whether a field may be due by this time.
     pub(super) fn may_have(&self, now_ms: u64) -> bool {
-        !self.by_key.is_empty() || self.next_expiry_ms.is_some_and(|next_ms| next_ms <= now_ms)
+        self.by_time.first().is_some_and(|(at_ms, _)| *at_ms <= now_ms)
+            || self.next_expiry_ms.is_some_and(|next_ms| next_ms <= now_ms)
+    }
+
+    fn insert(&mut self, at_ms: u64, key: &[u8], field: &[u8]) {
+        self.by_key.entry(key.to_vec()).or_default().insert(at_ms, field);
+        self.by_time.insert((at_ms, key.to_vec()));
+    }
+
+    fn remove(&mut self, at_ms: u64, key: &[u8], field: &[u8]) {
+        let Some(of_key) = self.by_key.get_mut(key) else { return };
+        of_key.remove(at_ms, field);
+        let next = of_key.fields_by_expiry.range((at_ms, Vec::new())..).next();
+        if next.is_none_or(|(next_ms, _)| *next_ms != at_ms) {
+            self.by_time.remove(&(at_ms, key.to_vec()));
+        }
+        if of_key.fields_by_expiry.is_empty() {
+            self.by_key.remove(key);
+        }
+        debug_assert_eq!(self.by_key.is_empty(), self.by_time.is_empty(), "both list the same fields");
     }
 }
 
@@ -79,22 +100,16 @@ impl Partition {
         after_ms: Option<u64>,
     ) {
         if before_ms != after_ms {
+            self.cleanup.new_ttls += usize::from(before_ms.is_none());
             before_ms.into_iter().for_each(|at_ms| txn.remove(&record::field_entry(self.id, at_ms, key, field)));
             after_ms.into_iter().for_each(|at_ms| txn.put(&record::field_entry(self.id, at_ms, key, field), &[]));
         }
         let due = self.caches.due_fields.get_mut();
-        if let Some(at_ms) = before_ms
-            && let Some(of_key) = due.by_key.get_mut(key)
-        {
-            of_key.remove(at_ms, field);
-            if of_key.fields_by_expiry.is_empty() {
-                due.by_key.remove(key);
-            }
+        if let Some(at_ms) = before_ms {
+            due.remove(at_ms, key, field);
         }
         match after_ms {
-            Some(at_ms) if at_ms < due.scanned_until_ms => {
-                due.by_key.entry(key.to_vec()).or_default().insert(at_ms, field)
-            }
+            Some(at_ms) if at_ms < due.scanned_until_ms => due.insert(at_ms, key, field),
             Some(at_ms) => due.next_expiry_ms = Some(due.next_expiry_ms.map_or(at_ms, |next_ms| next_ms.min(at_ms))),
             None => {}
         }
@@ -108,7 +123,7 @@ impl Partition {
         let mut next = Ok(None);
         txn.scan(&record::field_index(self.id), &from, &mut |path, _| match record::field_entry_in(path) {
             Ok((at_ms, key, field)) if at_ms <= now_ms => {
-                due.by_key.entry(key.to_vec()).or_default().insert(at_ms, field);
+                due.insert(at_ms, key, field);
                 ControlFlow::Continue(())
             }
             other => {
@@ -191,14 +206,22 @@ impl Partition {
         Ok(due.by_key.get(key).into_iter().flat_map(|of_key| of_key.expired_fields.iter().cloned()).collect())
     }
 
-    /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
-    pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<DueKeys, StoreError> {
+    /// Returns all keys with fields that are due by then.
+    pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.read_field_index(txn, until_ms)?;
         let due = self.caches.due_fields.borrow();
-        let firsts = due.by_key.iter().filter_map(|(key, of_key)| Some((of_key.first_ms()?, key)));
-        let mut keys: DueKeys = firsts.filter(|(ms, _)| *ms <= until_ms).map(|(ms, key)| (ms, key.clone())).collect();
+        let keys = due.by_key.iter().filter(|(_, of_key)| of_key.first_ms().is_some_and(|at_ms| at_ms <= until_ms));
+        let mut keys: Vec<_> = keys.map(|(key, _)| key.clone()).collect();
+        // The order of reads must not depend on a hash map's, or a simulation could not be repeated.
         keys.sort_unstable();
         Ok(keys)
+    }
+
+    /// Returns the first `count` times at which fields are due by then, each with its key. A key may occur several times.
+    pub(super) fn due_field_times(&self, txn: &Txn<'_>, until_ms: u64, count: usize) -> Result<DueKeys, StoreError> {
+        self.read_field_index(txn, until_ms)?;
+        let due = self.caches.due_fields.borrow();
+        Ok(due.by_time.iter().take_while(|(at_ms, _)| *at_ms <= until_ms).take(count).cloned().collect())
     }
 
     /// Drops the index entries of a key up to this time that its cells do not confirm, as after damage.

@@ -131,6 +131,8 @@ pub(crate) struct Damage {
 /// The state of the removal of garbage: residuals, records without a clock, and retired incarnations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cleanup {
+    /// The keys and fields that have got a TTL since the core last took this count, which paces its sweeps.
+    pub(crate) new_ttls: usize,
     /// Whether records may exist despite an empty clock, left by a transfer before this node lost ownership.
     pub(crate) may_have_garbage: bool,
     /// Whether some dots that were removed before their writes arrived may no longer need to be remembered.

@@ -1,6 +1,7 @@
 //! Runs every command on a key, and on one a hundred times as large. Its costs must grow no faster than `growth/rows.txt` says.
 
 mod ageing;
+mod expiry_pace;
 mod meter;
 mod nodes;
 
