@@ -149,9 +149,27 @@ class Run:
         self.context.close()
 
 
+def check_conflict_events(run):
+    """A tab that stays offline learns of a conflict, and of its end, through the storage."""
+    key = next(iter(run.written))
+    syncing = run.tabs[0]
+    syncing.evaluate("client.setOnline(false)")
+    offline = run.open_tab(online=False)
+    for tab in run.tabs:
+        tab.evaluate("async key => { window.doc = await client.document(key); doc.on('conflicts', all => window.count = all.length); }", key)
+    syncing.evaluate("doc.edit(draft => draft.set(['title'], 'mine'))")
+    command("JSON.SET", key, "$.title", '"theirs"')
+    syncing.evaluate("client.setOnline(true)")
+    offline.wait_for_function("window.count === 1")
+    syncing.evaluate("doc.edit(draft => draft.set(['title'], 'ours'))")
+    offline.wait_for_function("window.count === 0")
+    run.context.close()
+
+
 with sync_playwright() as playwright:
     browser = launch(playwright)
     command("DOT.BUCKET", "SET", "tabs:", "FEED", "1h")
+    check_conflict_events(Run(browser, "conflicts"))
     for seed in range(int(sys.argv[2]), int(sys.argv[2]) + int(sys.argv[3])):
         run = Run(browser, seed)
         try:
