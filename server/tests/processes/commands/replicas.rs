@@ -1,7 +1,7 @@
 //! Commands whose replies speak of other owners, or of what concurrency did.
 
 use super::ThreeNodes;
-use crate::support::{Client, Process, in_memory, request, three_nodes_with, values_of};
+use crate::support::{Client, Process, in_memory, request, three_nodes_with, until_synced, values_of};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
@@ -276,6 +276,8 @@ fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
     for sum in ["GET price", "HGET item weight", "ZSCORE board ann"] {
         three.client(2).until(sum, |sum| sum == "0.3");
     }
+    // Those reads may have asked the two owners that are not the coordinator, whose own sum is the next reply.
+    until_synced(&three.nodes.each_ref());
     assert_eq!(b.run("INCRBYFLOAT price -0.3"), "0");
     assert_eq!(b.run("INCR price"), "1");
 }
