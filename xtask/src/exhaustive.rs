@@ -54,6 +54,7 @@ pub(crate) fn run_part(part: &str) -> Outcome {
         }
         "seeds" => {
             tools::install_for_tests()?;
+            build_examples()?;
             run_without_other_parts(in_full(tests(SMALL)))?;
             run_without_other_parts(optimized_tests(LARGE))
         }
@@ -69,6 +70,11 @@ pub(crate) fn run_part(part: &str) -> Outcome {
         "fuzz" => fuzz(),
         _ => Err(USAGE.into()),
     }
+}
+
+/// The tests of `causal` and `crdt` run their examples, which cargo does not build when test programs are chosen by name.
+fn build_examples() -> Outcome {
+    run(&mut command("cargo build --quiet -p causal -p crdt --all-features --examples"))
 }
 
 fn run_without_other_parts(mut tests: Command) -> Outcome {
@@ -88,6 +94,7 @@ fn fuzz() -> Outcome {
     let settings = [("DOTTED_SEED_SCALE", "17"), ("DOTTED_FUZZ_SECONDS", "30")];
     run(optimized_tests(&format!("{LARGE} --test format")).args(names).envs(settings))?;
     run(in_full(tests("--lib")).args(names).envs(settings))?;
+    build_examples()?;
     // These two take long, and would run exactly as in the part `seeds`.
     run(tests_of_crdt()?.args(["--skip", "hub::", "--skip", "no_edit_lost::"]).env("CRDT_LAWS_STEPS", "4"))
 }
