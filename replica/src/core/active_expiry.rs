@@ -18,7 +18,7 @@ const KEYS_PER_SWEEP: usize = 32;
 const SWEEP_PAUSE_MS: u64 = 1;
 /// Each time that writes add this many TTLs, one sweep runs without a pause. So sweeps keep pace with writes.
 const TTLS_PER_EXTRA_SWEEP: usize = KEYS_PER_SWEEP / 2;
-/// No more run at once even after one huge write, because requests wait for them.
+/// Caps the extra sweeps after a huge write, because requests wait for them.
 const MAX_EXTRA_SWEEPS: usize = 512;
 
 /// The queue of partitions with expired keys.

@@ -110,7 +110,7 @@ impl Partition {
         Ok((listed, next?))
     }
 
-    /// Up to `count` keys that are due by then, and as many times of fields, which the caller sweeps.
+    /// Returns up to `count` due TTLs of keys and up to `count` of fields, each with its key. The caller sweeps them.
     pub(crate) fn due_keys(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<DueKeys, StoreError> {
         let (listed, next_ms) = self.due_between(txn, (0, until_ms), count)?;
         self.caches.next_expiry_ms = next_ms;

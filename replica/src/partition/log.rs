@@ -18,9 +18,9 @@ use crate::record::DotTable;
 use crate::store::Txn;
 use crate::wal;
 
-/// The records that one step may delete or measure, beyond as many as the tick has added. So it keeps pace with writes.
+/// A step deletes or measures this many records, plus as many as the tick has added, so it keeps pace with writes.
 const RECORDS_PER_STEP: usize = 4_096;
-/// A step takes no more even after one huge write, because requests wait for it.
+/// Caps a step after a huge write, because requests wait for it.
 const MAX_RECORDS_PER_STEP: usize = 65_536;
 /// Stable entries are deleted once there are this many, or all are stable. A scan costs the same for few as for many.
 const MIN_EVENTS_TO_PRUNE: u64 = 32;
