@@ -4,8 +4,8 @@
 use super::support::{Nodes, partition, request};
 use crdt::{Content, Hlc, Mark, Tally, reading};
 use replica::{
-    AckLevel, Actor, Answer, CellId, Change, Dot, Entry, Event, Failure, Incarnation, Message, Operation, Part, Place,
-    Quorum, QuorumKind, Read, RequestId, Settings, Ticket, Write,
+    AckLevel, Actor, Answer, CellId, CellKind, Change, Dot, Entry, Event, Failure, Incarnation, Message, Operation,
+    Part, Place, Quorum, QuorumKind, Read, RequestId, Settings, Ticket, Write,
 };
 
 const ALL: [usize; 5] = [0, 1, 2, 3, 4];
@@ -206,6 +206,84 @@ fn owner_that_comes_into_reach_during_a_read_does_not_make_a_stand_ins_part_of_a
         nodes.pass_time(100);
     });
     assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
+}
+
+/// A stand-in reads a set while no owner is in reach. Then an owner returns that has missed the set's last two writes.
+#[derive(Debug)]
+struct ReadWithReturningOwner {
+    /// The members that all owners have, one letter each.
+    old_members: &'static str,
+    /// It follows the addition of `m`, which no reachable node has.
+    last_write: Write,
+    /// The only stand-in that receives the last write.
+    receiver: usize,
+    arrives_during_read: bool,
+    /// The stand-in that keeps the read waiting.
+    silent: usize,
+}
+
+impl ReadWithReturningOwner {
+    /// Returns the members that the read shows, or `None` if it fails.
+    fn members(&self, read: Read) -> Option<String> {
+        let add = |member: u8| request("tags", Operation::Write(Write::Add(vec![vec![member].into()])));
+        let mut nodes = Nodes::new(6, Settings::default());
+        for member in self.old_members.bytes() {
+            nodes.send(0, add(member));
+        }
+        nodes.up(&[0]);
+        nodes.send(0, add(b'm'));
+        nodes.lose(|_, _, message| matches!(message, Message::Clock(..)));
+        nodes.up(&[0, self.receiver]);
+        let last_write = request("tags", Operation::Write(self.last_write.clone()));
+        let mut deltas = nodes.handle(0, Event::Client(RequestId(100), last_write));
+        assert!(!deltas.is_empty());
+
+        let silent = self.silent;
+        nodes.up(&[3, 4, 5]);
+        nodes.lose(move |_, to, message| match message {
+            Message::Fetch(..) => to == silent,
+            message => matches!(message, Message::Clock(..)),
+        });
+        if !self.arrives_during_read {
+            nodes.deliver(0, std::mem::take(&mut deltas));
+        }
+        let mut answers = nodes.send(3, request("tags", Operation::Read(read)));
+        nodes.deliver(0, deltas);
+        answers.extend(nodes.answers_to(|nodes| {
+            nodes.up(&[1, 3, 4, 5]);
+            nodes.pass_time(100);
+        }));
+        let Answer::Found(found) = answer(&answers) else { return None };
+        let live = found.cells.iter().filter(|(_, state)| reading::is_present(&state.live));
+        Some(live.map(|(cell, _)| char::from(cell.name[0])).collect())
+    }
+}
+
+#[test]
+#[ignore = "long: many clusters"]
+fn owner_that_comes_into_reach_during_a_read_never_shows_a_write_without_an_earlier_one() {
+    let add = Write::Add(vec![b"z".to_vec().into()]);
+    let remove = Write::Remove(CellKind::Member, vec![b"a".to_vec().into()]);
+    let named = Read::Cells(b"abmz".map(|name| CellId { kind: CellKind::Member, name: vec![name] }).to_vec());
+    let cases =
+        [("", &add, &Read::All), ("ab", &add, &Read::All), ("ab", &remove, &Read::All), ("ab", &remove, &named)];
+    let mut wrong = Vec::new();
+    let mut successes = 0;
+    for (old_members, last_write, read) in cases {
+        for (receiver, silent) in [(3, 5), (4, 3), (4, 5), (5, 3)] {
+            for arrives_during_read in [false, true] {
+                let last_write = last_write.clone();
+                let case = ReadWithReturningOwner { old_members, last_write, receiver, arrives_during_read, silent };
+                match case.members(read.clone()) {
+                    Some(members) if members == old_members => successes += 1,
+                    Some(members) => wrong.push(format!("{read:?} shows {members} in {case:?}")),
+                    None => {}
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(successes > 0, "the owner has answered no read");
 }
 
 #[test]

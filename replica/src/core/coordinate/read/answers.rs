@@ -31,6 +31,7 @@ impl Core {
         if !denies_ownership {
             self.on_write_back_answer(turn, from, partition, ticket, clock);
         }
+        let has_whole_copy = self.is_readable_owner(partition);
         let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         // Each node counts once.
@@ -40,15 +41,26 @@ impl Core {
         let partition = pending.partition;
         let Some(local) = self.partitions.get(partition) else { return };
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
+        let has_owners_answer = pending.receipt.nodes(Part::Owner).next().is_some();
+
+        // A whole key is loaded only for the first merge, so it then has the writes that have arrived during the read.
+        if !has_whole_copy && reading.merged_state.is_none() {
+            reading.stand_in_clock.union(local.clock());
+        }
+        // An owner has come into reach since the read began. Its answer would make the result count as whole,
+        // though the stand-ins may have writes without those before them.
+        let covers_stand_ins = match clock {
+            Some(clock) => clock.has_all_of(&reading.stand_in_clock),
+            // An equal digest confirms this node's state, and nothing that was merged into it.
+            None => !reading.has_merged || reading.stand_in_clock.is_empty() || has_owners_answer,
+        };
+        if claimed_role == Part::Owner && !covers_stand_ins {
+            return self.on_declined(turn, from, ticket);
+        }
 
         let mut their_digest = reading.own_digest;
         if let Some((state, clock)) = state {
-            // An owner has come into reach since the read began. Its answer would make the result count as whole,
-            // though the stand-ins may have writes without those before them.
-            if claimed_role == Part::Owner && !clock.has_all_of(&reading.stand_in_clock) {
-                return self.on_declined(turn, from, ticket);
-            }
-            let has_owner = sees_owner || pending.receipt.nodes(Part::Owner).next().is_some();
+            let has_owner = sees_owner || has_owners_answer;
             let differs = reading.lacks_events_of(&state, &clock) || !clock.has_all_of(&reading.start_clock);
             let theirs = KeyView { state, clock };
             if differs {

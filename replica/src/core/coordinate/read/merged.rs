@@ -122,7 +122,8 @@ impl Core {
         let reading = MergedRead {
             request,
             local_result: Found { seen: self.session_clock(partition, task.has_session), ..own.found },
-            stand_in_clock: if stands_in_with_data { own.clock.clone() } else { Context::new() },
+            // A copy without data can still hold removals.
+            stand_in_clock: if stands_in { own.clock.clone() } else { Context::new() },
             start_clock: own.clock,
             omits_own_copy,
             own_digest: own.digest,
