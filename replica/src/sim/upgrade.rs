@@ -94,6 +94,7 @@ fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(35)) => supported.has(Capabilities::BUNDLES),
         (Packet::Core(_), Some(36 | 37)) | (Packet::Gossip(_), Some(5)) => supported.has(Capabilities::TERMS),
         (Packet::Core(_), Some(38)) => supported.has(Capabilities::READ_BARRIERS),
+        (Packet::Core(_), Some(39 | 40)) | (Packet::Gossip(_), Some(6)) => supported.has(Capabilities::HANDOVERS),
         (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
         _ => false,
     }

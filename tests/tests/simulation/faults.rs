@@ -40,6 +40,11 @@ fn three_nodes_lose_no_acknowledged_write_and_revive_no_removed_value() {
 }
 
 #[test]
+fn no_write_is_lost_in_a_cluster_of_mixed_releases() {
+    assert_safe(&Plan { upgrades: true, nodes: 5, ..Plan::default() }, 30);
+}
+
+#[test]
 fn no_write_is_lost_during_automatic_layout_commits() {
     assert_safe(&Plan { nodes: 4, join: true, automatic: true, ..Plan::default() }, 20);
 }
@@ -163,12 +168,6 @@ mod exhaustive {
     #[ignore = "exhaustive: many seeds"]
     fn no_write_is_lost_while_a_cloned_node_runs_beside_its_original() {
         assert_safe(&Plan { copies: true, ..Plan::default() }, 60);
-    }
-
-    #[test]
-    #[ignore = "exhaustive: many seeds"]
-    fn no_write_is_lost_in_a_cluster_of_mixed_releases() {
-        assert_safe(&Plan { upgrades: true, nodes: 5, ..Plan::default() }, 30);
     }
 
     /// The limits are a thousandth of what they are: values, cells, keys' states and messages come near them.
