@@ -8,6 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use clap::Parser;
 use simulator::{Fault, Plan, Scene, run, run_counting, run_patching};
 
+const MIN_CALM_SECONDS: u64 = 20;
+
 /// Runs the replication protocol under random schedules and faults, and checks every run.
 #[derive(Parser)]
 struct Arguments {
@@ -29,9 +31,9 @@ struct Arguments {
     /// How many virtual seconds clients write and things break.
     #[arg(long, default_value_t = 12)]
     seconds: u64,
-    /// How many virtual seconds of calm follow.
-    #[arg(long, default_value_t = 20)]
-    calm: u64,
+    /// How many virtual seconds of calm follow [default: as many as --seconds, and at least 20].
+    #[arg(long)]
+    calm: Option<u64>,
     /// Let another node join in the middle.
     #[arg(long)]
     join: bool,
@@ -111,6 +113,8 @@ fn main() -> ExitCode {
         first,
     } = Arguments::parse();
     let troubled_ms = seconds * 1_000;
+    // Some nodes repair one cell per round trip, so the time to converge grows with the number of writes.
+    let calm = calm.unwrap_or(seconds.max(MIN_CALM_SECONDS));
     let scene = scene.map(|scene| match scene {
         SceneArg::Handover => Scene::Handover,
         SceneArg::Bridge => Scene::Bridge,
