@@ -95,8 +95,9 @@ fn fuzz() -> Outcome {
     run(optimized_tests(&format!("{LARGE} --test format")).args(names).envs(settings))?;
     run(in_full(tests("--lib")).args(names).envs(settings))?;
     build_examples()?;
-    // These two take long, and would run exactly as in the part `seeds`.
-    run(tests_of_crdt()?.args(["--skip", "hub::", "--skip", "no_edit_lost::"]).env("CRDT_LAWS_STEPS", "4"))
+    // These take long, and would run exactly as in the part `seeds`.
+    let skipped = ["--skip", "hub::", "--skip", "no_edit_lost::", "--skip", "records::every_history"];
+    run(tests_of_crdt()?.args(skipped).env("CRDT_LAWS_STEPS", "4"))
 }
 
 /// Returns the command that runs the program `all` of `crdt` alone. Cargo would build it again, with fewer features.
