@@ -138,18 +138,21 @@ impl Partition {
         }
     }
 
-    /// Returns each incarnation being closed with each node that has yet to report on it.
+    /// Returns each incarnation being closed with each node that must be asked about it.
+    ///
+    /// A node is asked again while its report has events that this replica lacks. A report includes the events
+    /// that the node expects of its transfers, and those may be lost and never become stable.
     pub(crate) fn missing_fence_reports(&self) -> Vec<(NodeId, Actor)> {
-        let silent = |(actor, reports): (&Actor, &BTreeMap<NodeId, Context>)| {
-            let nodes = self
-                .cluster
-                .roster
-                .incarnations
-                .keys()
-                .filter(|node| **node != self.me.node && !reports.contains_key(node));
-            nodes.map(|node| (*node, *actor)).collect::<Vec<_>>()
-        };
-        self.stability.fence_reports.iter().flat_map(silent).collect()
+        let mut missing = Vec::new();
+        for (actor, reports) in &self.stability.fence_reports {
+            for node in self.cluster.roster.incarnations.keys() {
+                let is_covered = reports.get(node).is_some_and(|dots| self.meta.clock.has_all_of(&dots.until(actor)));
+                if *node != self.me.node && !is_covered {
+                    missing.push((*node, *actor));
+                }
+            }
+        }
+        missing
     }
 
     /// Returns the nodes to ask for their clocks: authors of open runs of increments, and stand-ins that last reported

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use replica::{CellId, Event, Incarnation, Message, Operation, Request, RequestId, Settings, TICK_MS, Write};
+use replica::{CellId, Dot, Event, Incarnation, Message, Operation, Request, RequestId, Settings, TICK_MS, Write};
 
 use crate::nodes::support::{Nodes, partition, request};
 
@@ -34,6 +34,26 @@ fn clock_compacts_to_one_interval_per_node_after_many_restarts() {
     let nodes = restarted(0);
     assert_eq!([0, 1, 2].map(|at| interval_count(&nodes, at)), [3; 3]);
     assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(0)) && !nodes.contents(0).cells.is_empty());
+}
+
+#[test]
+fn clock_compacts_although_a_node_has_reported_an_event_that_never_arrives() {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms: 0, ..Settings::default() });
+    write(&mut nodes, 0, "before");
+    let (_, last) = nodes.contents(0).clock.stretches().next().expect("one write");
+    nodes.lose(|from, to, message| (from, to) == (2, 1) && matches!(message, Message::Closed(..)));
+    nodes.restart(0);
+    nodes.pass_time(40);
+    write(&mut nodes, 0, "after");
+    nodes.pass_time(40);
+    assert_eq!(interval_count(&nodes, 1), 2);
+
+    let lost = Dot { counter: last.counter + 1, ..last };
+    let report = Message::Closed(partition(), last.actor, [last, lost].into_iter().collect());
+    nodes.process(1, Event::Peer(nodes.id(2), report));
+    nodes.lose(|_, _, _| false);
+    nodes.pass_time(100);
+    assert_eq!([0, 1, 2].map(|at| interval_count(&nodes, at)), [1; 3]);
 }
 
 #[test]
