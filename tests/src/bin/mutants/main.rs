@@ -37,8 +37,8 @@ const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
 const LIBRARY: &[&str] = &["test", "-p", "replica", "--lib"];
 const SINGLE_NODE: &[&str] = &["test", "-p", "replica", "--features", "world", "--lib", "single_node"];
-const NODES: &[&str] = &["test", "-p", "replica", "--test", "all", "nodes::"];
-const REGRESSIONS: &[&str] = &["test", "-p", "replica", "--test", "all", "regressions::"];
+const NODES: &[&str] = &["test", "-p", "replica", "--features", "world", "--test", "all", "nodes::"];
+const REGRESSIONS: &[&str] = &["test", "-p", "replica", "--features", "world", "--test", "all", "regressions::"];
 const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
 const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 

@@ -2,7 +2,7 @@
 
 use super::Mutant;
 
-const TERMS: &[&str] = &["test", "-p", "replica", "--test", "all", "nodes::terms::"];
+const TERMS: &[&str] = &["test", "-p", "replica", "--features", "world", "--test", "all", "nodes::terms::"];
 
 pub(super) const RULES: &[Mutant] = &[
     Mutant {

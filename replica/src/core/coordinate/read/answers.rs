@@ -41,9 +41,9 @@ impl Core {
         let partition = pending.partition;
         let Some(local) = self.partitions.get(partition) else { return };
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
-        let has_owners_answer = pending.receipt.nodes(Part::Owner).next().is_some();
+        let has_owner_answered = pending.receipt.nodes(Part::Owner).next().is_some();
 
-        // A whole key is loaded only for the first merge, so it then has the writes that have arrived during the read.
+        // This node's state of the key is not loaded yet, so it will include writes that have arrived during the read.
         if !has_whole_copy && reading.merged_state.is_none() {
             reading.stand_in_clock.union(local.clock());
         }
@@ -52,7 +52,7 @@ impl Core {
         let covers_stand_ins = match clock {
             Some(clock) => clock.has_all_of(&reading.stand_in_clock),
             // An equal digest confirms this node's state, and nothing that was merged into it.
-            None => !reading.has_merged || reading.stand_in_clock.is_empty() || has_owners_answer,
+            None => !reading.has_merged || reading.stand_in_clock.is_empty() || has_owner_answered,
         };
         if claimed_role == Part::Owner && !covers_stand_ins {
             return self.on_declined(turn, from, ticket);
@@ -60,7 +60,7 @@ impl Core {
 
         let mut their_digest = reading.own_digest;
         if let Some((state, clock)) = state {
-            let has_owner = sees_owner || has_owners_answer;
+            let has_owner = sees_owner || has_owner_answered;
             let differs = reading.lacks_events_of(&state, &clock) || !clock.has_all_of(&reading.start_clock);
             let theirs = KeyView { state, clock };
             if differs {
