@@ -77,6 +77,28 @@ fn keys_that_expire_together_are_removed_in_small_batches() {
 }
 
 #[test]
+#[ignore = "long: 30,000 keys"]
+fn burst_of_new_ttls_causes_a_limited_number_of_extra_sweeps() {
+    let add_keys = |nodes: &mut Nodes, count: usize, expiry_ms: u64| {
+        for n in 0..count {
+            let key = format!("{expiry_ms}:{n}");
+            write(nodes, 0, &key, Write::Set(b"v".to_vec()));
+            write(nodes, 0, &key, expire_at(expiry_ms));
+        }
+    };
+    let mut one = Nodes::new(1, Settings::default());
+    add_keys(&mut one, 20_000, START_MS + 100);
+    one.pass_time(20);
+    assert!(one.core(0).take_ended_keys() > 0, "the sweeps have begun");
+
+    // Without the limit, these would have all remaining keys swept at once.
+    add_keys(&mut one, 10_000, START_MS + 60_000);
+    one.pass_time(1);
+    let swept = one.core(0).take_ended_keys();
+    assert!((10_000..17_000).contains(&swept), "{swept}");
+}
+
+#[test]
 fn expired_key_that_is_rewritten_just_as_its_expiry_sweep_runs_keeps_the_new_value() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..40 {
