@@ -91,7 +91,7 @@ fn burst_of_new_ttls_causes_a_limited_number_of_extra_sweeps() {
     one.pass_time(20);
     assert!(one.core(0).take_ended_keys() > 0, "the sweeps have begun");
 
-    // Without the limit, these would have all remaining keys swept at once.
+    // New TTLs cause extra sweeps. Without a limit, the next tick would remove all expired keys.
     add_keys(&mut one, 10_000, START_MS + 60_000);
     one.pass_time(1);
     let swept = one.core(0).take_ended_keys();
