@@ -116,8 +116,10 @@ impl Capabilities {
     pub const CONFLICTS: Self = Self(4_398_046_511_104);
     /// Issues and applies the contexts of counters whose old tallies are folded.
     pub const FOLDS: Self = Self(8_796_093_022_208);
+    /// Reports and sends its held deltas to a replica that searches for lost events.
+    pub const SURVEYS: Self = Self(17_592_186_044_416);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::FOLDS.with_earlier();
+    pub const OURS: Self = Self::SURVEYS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -151,6 +153,15 @@ impl Message {
         }
         if let Message::Handover(..) = self {
             return theirs.has(Capabilities::HANDOVERS).then_some(Cow::Borrowed(self));
+        }
+        if let Message::Surveyed(..) = self {
+            return theirs.has(Capabilities::SURVEYS).then_some(Cow::Borrowed(self));
+        }
+        if let Message::Survey(ticket, partition, _) = self
+            && !theirs.has(Capabilities::SURVEYS.with_earlier())
+        {
+            // Every release answers this with its clock.
+            return Some(Cow::Owned(Message::Inspect(*ticket, *partition, crate::ByteString::default())));
         }
         if let Message::ForwardAgain(ticket, request, _) = self
             && !theirs.has(Capabilities::HANDOVERS.with_earlier())

@@ -25,6 +25,7 @@ mod replicate;
 mod retractions;
 mod sole_writes;
 mod streams;
+mod survey;
 mod transaction;
 mod turn;
 mod verify;

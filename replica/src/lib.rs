@@ -136,7 +136,7 @@ pub use layout::{
 #[doc(hidden)]
 pub use message::{
     Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, HandoverMessage, History, KeyState, Message,
-    MissingKeys, Page, StatedCell, StreamedRange, TermMessage, Ticket,
+    MissingKeys, Page, StatedCell, StreamedRange, SurveyAnswer, TermMessage, Ticket,
 };
 #[doc(hidden)]
 pub use model::namespace::Namespace;

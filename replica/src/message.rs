@@ -3,6 +3,7 @@
 mod bundle;
 pub(crate) mod claims;
 pub(crate) mod handover;
+mod survey;
 pub(crate) mod term;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use crate::residual::Residual;
 pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};
 pub use handover::{HandoverMessage, History};
+pub use survey::SurveyAnswer;
 pub use term::TermMessage;
 
 /// A digest that no key has. A node that is asked with it answers with its state and clock.
@@ -68,6 +70,12 @@ impl Change {
     }
 }
 
+/// Returns whether these are one or more well-formed changes with consecutive dots.
+fn is_ordered_delta(changes: &[Change]) -> bool {
+    let is_next = |pair: &[Change]| pair[1].dot == Dot { counter: pair[0].dot.counter + 1, ..pair[0].dot };
+    !changes.is_empty() && changes.iter().all(Change::is_well_formed) && changes.windows(2).all(is_next)
+}
+
 /// Returns whether the dot's counter is in range.
 fn is_valid_dot(dot: &Dot) -> bool {
     (1..=MAX_RUN_EVENTS).contains(&dot.counter)
@@ -105,10 +113,8 @@ impl Message {
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
             | Message::Relay(.., changes) => changes.iter().all(Change::is_well_formed),
-            Message::OrderedDelta(.., changes) => {
-                let is_next = |pair: &[Change]| pair[1].dot == Dot { counter: pair[0].dot.counter + 1, ..pair[0].dot };
-                !changes.is_empty() && changes.iter().all(Change::is_well_formed) && changes.windows(2).all(is_next)
-            }
+            Message::OrderedDelta(.., changes) => is_ordered_delta(changes),
+            Message::Surveyed(.., answer) => answer.deltas().iter().all(|(_, changes)| is_ordered_delta(changes)),
             Message::FetchedState(_, _, state, _) => state.is_well_formed(),
             Message::FetchedAside(_, _, Some(state)) => state.0.is_well_formed(),
             Message::Verify(_, comparison) => match &comparison.what {
@@ -321,6 +327,10 @@ pub enum Message {
     ForwardAgain(Ticket, Request, Box<History>),
     /// A step of a change of coordinator.
     Handover(PartitionId, Box<HandoverMessage>),
+    /// Searches for these events, which the sender needs and has found in no clock.
+    Survey(Ticket, PartitionId, Context),
+    /// Answers that search.
+    Surveyed(Ticket, PartitionId, SurveyAnswer),
 }
 
 /// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
@@ -535,6 +545,8 @@ impl Message {
             | Message::Inspect(_, partition, _)
             | Message::InspectStored(_, partition, _)
             | Message::Inspected(_, partition, _)
+            | Message::Survey(_, partition, _)
+            | Message::Surveyed(_, partition, _)
             | Message::Clock(partition, ..)
             | Message::Close(partition, _)
             | Message::Closed(partition, ..)

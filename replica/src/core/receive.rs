@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::core::coordinate::Caller;
 use crate::core::{Action, Core, MergeReport, Origin, TurnState};
 use crate::id::NodeId;
-use crate::message::{Delivery, IncarnationLimit, Message, Page};
+use crate::message::{Delivery, IncarnationLimit, Message, Page, SurveyAnswer};
 use crate::partition::Merged;
 use crate::quorum::{AckLevel, Part};
 
@@ -118,8 +118,10 @@ impl Core {
                 self.on_inspected(turn, from, ticket, *report);
             }
             Message::Inspected(ticket, _, report) => {
-                self.on_survey_answer(turn, partition, from, ticket, &report.clock)
+                self.on_survey_answer(turn, partition, from, ticket, SurveyAnswer::Stored(report.clock));
             }
+            Message::Survey(ticket, _, wanted) => self.on_survey(turn, partition, from, ticket, &wanted),
+            Message::Surveyed(ticket, _, answer) => self.on_survey_answer(turn, partition, from, ticket, answer),
             Message::Clock(partition, note, clock) => self.on_clock(turn, from, partition, note, clock),
             Message::Verify(partition, comparison) => self.on_verify(turn, from, partition, *comparison),
             Message::Close(partition, actor) => self.on_close(turn, from, partition, actor),

@@ -12,9 +12,7 @@ use crate::core::replicate::{Ack, estimated_bytes};
 use crate::core::{Action, Core, TurnState};
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId};
-use crate::layout::View;
-use crate::message::{Change, Message, Ticket};
-use crate::operation::ByteString;
+use crate::message::Change;
 use crate::partition::{Merged, Partition, Piece};
 use crate::store::{BatchSeq, Txn};
 
@@ -79,6 +77,12 @@ impl Core {
     #[must_use]
     pub fn waiting_bytes(&self) -> u64 {
         self.waiting.partitions.keys().filter_map(|id| self.partitions.get(*id)).map(Partition::waiting_bytes).sum()
+    }
+
+    /// Returns the events that this node has applied or holds.
+    #[cfg(feature = "world")]
+    pub(crate) fn stored_dots(&self, partition: PartitionId) -> Option<Context> {
+        self.partitions.get(partition).map(Partition::stored_dots)
     }
 
     /// Sets the approximate limit on the size of the deltas that wait for earlier writes. The default is 256 MiB.
@@ -296,45 +300,5 @@ impl Core {
         self.waiting.arrival_count = self.waiting.partitions.values().map(VecDeque::len).sum();
         let locals = self.waiting.partitions.keys().filter_map(|id| self.partitions.get(*id));
         self.waiting.held_bytes = locals.map(Partition::held_bytes).sum();
-    }
-
-    /// Asks all members for the events that this replica needs and no peer has reported (`partition/release.rs`).
-    pub(super) fn survey_members(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
-        let is_blocked =
-            |local: &Partition| local.cluster.is_replica && (local.has_waiting() || !local.needs_nothing());
-        if !self.partitions.get(partition).is_some_and(is_blocked)
-            || !view.members.current().all(|(node, _)| view.alive.contains(node))
-        {
-            return;
-        }
-        let new_ticket = self.new_ticket();
-        let Some(local) = self.partitions.get_mut(partition) else { return };
-        let Some((ticket, members)) = local.survey_members(new_ticket, turn.now.mono_ms) else { return };
-        let own_clock = local.clock().clone();
-        for node in members {
-            match node == self.me.node {
-                true => self.on_survey_answer(turn, partition, node, ticket, &own_clock),
-                // Every release answers this with its clock.
-                false => turn.out.push(Action::Send(node, Message::Inspect(ticket, partition, ByteString::default()))),
-            }
-        }
-    }
-
-    pub(super) fn on_survey_answer(
-        &mut self,
-        turn: &mut TurnState<'_>,
-        partition: PartitionId,
-        from: NodeId,
-        ticket: Ticket,
-        clock: &Context,
-    ) {
-        let new_ticket = self.new_ticket();
-        let now_ms = turn.now.mono_ms;
-        let has_released = self.transact_or_warn(turn, partition, |p, _| {
-            Ok(p.record_survey_answer(from, ticket, clock, new_ticket, now_ms))
-        });
-        if has_released == Some(true) {
-            self.waiting.mark_ready(partition);
-        }
     }
 }

@@ -135,6 +135,9 @@ impl Message {
             Message::OrderedDelta(_, _, needs, changes) => {
                 limit.is_before_context(needs) || changes.iter().any(|change| limit.is_before_change(change))
             }
+            Message::Surveyed(.., answer) => answer.deltas().iter().any(|(needs, changes)| {
+                limit.is_before_context(needs) || changes.iter().any(|change| limit.is_before_change(change))
+            }),
             Message::Missing(_, missing) => limit.is_before_missing(missing),
             Message::Streamed(_, range) => limit.is_before_range(range),
             Message::PageWithNeeds(_, Page::Missing(missing), needs) => {
@@ -159,6 +162,7 @@ impl Message {
             | Message::FetchedNothing(..)
             | Message::Inspect(..)
             | Message::InspectStored(..)
+            | Message::Survey(..)
             | Message::Close(..)
             | Message::MustStream(..)
             | Message::Term(..)

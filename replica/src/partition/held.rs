@@ -148,6 +148,38 @@ impl Partition {
         Ok((Some(merged), record.len()))
     }
 
+    /// Returns the first held deltas that have any of these events, each after its needs. They take at most `max_bytes`,
+    /// unless it is only one. Damaged ones are left out.
+    pub(super) fn read_held(
+        &self,
+        txn: &Txn<'_>,
+        events: &Context,
+        max_bytes: usize,
+    ) -> Result<Vec<(Context, Vec<Change>)>, StoreError> {
+        let mut deltas = Vec::new();
+        if self.held.dots.intersection(events).is_empty() {
+            return Ok(deltas);
+        }
+        let mut bytes = 0;
+        let prefix = DotTable::Held.prefix(self.id);
+        txn.scan(&prefix, &prefix, &mut |path, record| {
+            let Ok(first) = DotTable::dot_in(path) else { return ControlFlow::Continue(()) };
+            let dots = Head::of(&first, record).map(|head| dots_between(&first, &head.last));
+            if dots.is_none_or(|dots| dots.intersection(events).is_empty()) {
+                return ControlFlow::Continue(());
+            }
+            bytes += record.len();
+            if bytes > max_bytes && !deltas.is_empty() {
+                return ControlFlow::Break(());
+            }
+            if let Ok((_, needs, changes)) = record::decode::<(u64, Context, Vec<Change>)>(record) {
+                deltas.push((needs, changes));
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(deltas)
+    }
+
     /// Returns the needs of the held deltas that have any of these events. O(held deltas).
     pub(super) fn needs_of_held(&self, txn: &Txn<'_>, events: &Context) -> Result<Context, StoreError> {
         let mut needs = Context::new();

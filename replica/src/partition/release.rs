@@ -1,19 +1,23 @@
 //! Releases needs that no member can meet, so that no write waits for ever.
 //!
 //! An event is lost if its author crashed before storing or sending it, lost its disk, or was removed. A replica that
-//! waits for such an event asks every member for its clock, twice. The pause in between lets a member apply the event if
-//! it waits there. Each round has its own ticket, because an older answer could be from before the event.
+//! waits for such an event asks every member for the events that it has. It asks twice, because a handoff can move an
+//! event past one round. Each round has its own ticket, because an older answer could be from before the event.
 //!
-//! A member has an event only if its clock contains it. Its seal (`crate::context`) does not count: a seal covers the lost
-//! events of earlier incarnations too, and no pull brings those.
+//! A member has an event if its clock or a held delta contains it. No pull brings a held delta, and two members may each
+//! hold one that the other needs. So a member answers with the wanted deltas that it holds.
+//!
+//! A seal (`crate::context`) does not count: it covers the lost events of earlier incarnations too, and no pull brings those.
 
 use std::collections::BTreeSet;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::NodeId;
-use crate::message::Ticket;
+use crate::message::{Change, SurveyAnswer, Ticket};
 use crate::partition::Partition;
 use crate::partition::waiting::Transfer;
+use crate::store::Txn;
 
 /// The time for which a need is unmet before the members are asked, and the pause before they are asked again.
 const PAUSE_MS: u64 = 1_000;
@@ -75,18 +79,58 @@ impl Partition {
         (survey.start_ms <= now_ms).then(|| (survey.ticket, silent.copied().collect()))
     }
 
+    /// Returns the events that are still searched for.
+    pub(crate) fn wanted_dots(&self) -> Context {
+        self.survey.as_ref().map(|survey| survey.wanted.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn answer_survey(
+        &self,
+        txn: &Txn<'_>,
+        wanted: &Context,
+        max_bytes: usize,
+    ) -> Result<SurveyAnswer, StoreError> {
+        let deltas = self.read_held(txn, wanted, max_bytes)?;
+        if !deltas.is_empty() {
+            return Ok(SurveyAnswer::Deltas(deltas));
+        }
+        // A wanted delta that is held and was not read is damaged, so the asker must not wait for it.
+        let mut stored = self.held.dots.minus(wanted);
+        stored.union(&self.meta.clock);
+        Ok(SurveyAnswer::Stored(stored))
+    }
+
+    /// Holds those of a member's deltas that are still searched for. Returns whether there were any.
+    pub(crate) fn hold_wanted(&mut self, txn: &mut Txn<'_>, ticket: Ticket, deltas: &[(Context, Vec<Change>)]) -> bool {
+        let is_replica = self.cluster.is_replica;
+        let Some(mut survey) = self.survey.take_if(|survey| is_replica && survey.ticket == ticket) else {
+            return false;
+        };
+        let mut found = Context::new();
+        for (needs, changes) in deltas {
+            if changes.iter().any(|change| survey.wanted.contains(&change.dot)) {
+                self.hold(txn, needs, changes);
+                found.extend(changes.iter().map(|change| change.dot));
+            }
+        }
+        survey.wanted = survey.wanted.minus(&found);
+        survey.reported.union(&found);
+        self.survey = Some(survey);
+        !found.is_empty()
+    }
+
     /// Records a member's answer. After the last one, releases the events that no member had. Returns whether it did.
     pub(crate) fn record_survey_answer(
         &mut self,
         from: NodeId,
         ticket: Ticket,
-        clock: &Context,
+        stored: &Context,
         new_ticket: Ticket,
         now_ms: u64,
     ) -> bool {
         let Some(survey) = self.survey.as_mut().filter(|survey| survey.ticket == ticket) else { return false };
         survey.answered.insert(from);
-        survey.reported.union(clock);
+        survey.reported.union(stored);
         if !self.cluster.roster.incarnations.keys().all(|node| survey.answered.contains(node)) {
             return false;
         }

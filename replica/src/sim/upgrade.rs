@@ -95,6 +95,7 @@ fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(36 | 37)) | (Packet::Gossip(_), Some(5)) => supported.has(Capabilities::TERMS),
         (Packet::Core(_), Some(38)) => supported.has(Capabilities::READ_BARRIERS),
         (Packet::Core(_), Some(39 | 40)) | (Packet::Gossip(_), Some(6)) => supported.has(Capabilities::HANDOVERS),
+        (Packet::Core(_), Some(41 | 42)) => supported.has(Capabilities::SURVEYS),
         (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
         _ => false,
     }

@@ -3,7 +3,7 @@
 //! One partition with two cells. A write has a dot in one cell or in both, and a cell's state is the set of dots whose
 //! effect it contains. A delta arrives at any time, repeatedly or never. A page brings any of the missing dots of a
 //! cell, and the cell's current state. Invariant: a readable owner shows only whole writes, each with all that its
-//! coordinator had applied, except for dots that were lost: at some moment no member had them in its clock.
+//! coordinator had applied, except for dots that were lost: at some moment no member had applied or held them.
 //!
 //! Left out: values (so the order within a step is immaterial), pages in flight (a transfer may close late instead),
 //! releases that overlap, and the delay with which a restart or a change of members or owners becomes known.
@@ -59,6 +59,9 @@ enum Guard {
     SecondRound,
     ChangeRestartsRelease,
     ReleaseNeedsClocks,
+    AnswerIncludesHeldDeltas,
+    /// A member sends the wanted deltas that it holds.
+    SendsHeldDeltas,
     /// A released dot whose effect a page has already brought enters the clock, so that others fetch it.
     AdoptsReleased,
     StrictAckWhenApplied,
@@ -386,8 +389,13 @@ impl CausalOrder {
         let mut inquiry = world.inquiry?;
         require(inquiry.answered >> member & 1 == 0 && world.nodes[member].role != Role::Removed)?;
         inquiry.answered |= 1 << member;
-        inquiry.reported |= world.nodes[member].clock;
+        let node = world.nodes[member];
+        inquiry.reported |= node.clock | self.under(Guard::AnswerIncludesHeldDeltas, node.held | node.step.deltas);
         let asker = usize::from(inquiry.asker);
+        let sent = self.under(Guard::SendsHeldDeltas, node.held & inquiry.wanted);
+        for delta in world.writes.into_iter().filter(|delta| delta.dots & sent != 0) {
+            self.deliver(&mut world.nodes[asker], delta);
+        }
         let dots = if self.has(Guard::Ticket) { inquiry.wanted } else { !0 } & !inquiry.reported;
         if dots == 0 {
             world.inquiry = None;
@@ -488,7 +496,7 @@ impl CausalOrder {
         let clock = node.clock;
         world.nodes[at].held = union(world.deltas(world.nodes[at].held & !clock).map(|delta| delta.dots));
         let minted = union(world.writes.iter().map(|write| write.dots));
-        world.lost |= minted & !union(world.nodes.iter().map(|node| node.clock));
+        world.lost |= minted & !union(world.nodes.iter().map(|node| node.clock | node.held | node.step.deltas));
         Some(())
     }
 

@@ -1,6 +1,6 @@
 //! An owner shows only whole writes, each with everything that its coordinator had applied before.
 //!
-//! The exception is an event that was lost: at some time no member had applied it. Nodes of an earlier release apply
+//! The exception is an event that was lost: at some time no member had it, applied or held. Nodes of an earlier release apply
 //! writes as they arrive, so runs with upgrades are not checked.
 
 use std::collections::BTreeMap;
@@ -39,16 +39,15 @@ impl CausalOrderCheck {
 }
 
 impl World<'_> {
-    /// Records as lost the events that none of these machines has applied.
+    /// Records as lost the events that none of these machines has applied or holds.
     pub(in crate::sim) fn record_lost_dots(&mut self, counts: impl Fn(&Self, usize) -> bool) {
-        let mut applied = Context::new();
+        let mut stored = Context::new();
         for n in (0..self.nodes.len()).filter(|n| counts(self, *n) && !self.is_twin(*n)) {
-            let running = self.nodes[n].process.as_ref().and_then(|(core, _)| core.clock(partition()).cloned());
-            applied
-                .union(&running.unwrap_or_else(|| self.partition_in(n, self.nodes[n].disk.durable()).clock().clone()));
+            let running = self.nodes[n].process.as_ref().and_then(|(core, _)| core.stored_dots(partition()));
+            stored.union(&running.unwrap_or_else(|| self.durable_dots(n)));
         }
         let minted: Context = self.causal_order.pasts.keys().copied().collect();
-        self.causal_order.lost_dots.union(&minted.minus(&applied.minus(&self.oracle.filled_gaps)));
+        self.causal_order.lost_dots.union(&minted.minus(&stored.minus(&self.oracle.filled_gaps)));
     }
 
     /// Checks a node's copy after an event, if the node would answer from it as an owner.

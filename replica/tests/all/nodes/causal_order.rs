@@ -152,6 +152,69 @@ fn held_delta_survives_a_restart_and_its_author_losing_the_disk() {
     assert_eq!(nodes.alarms(), Vec::<String>::new());
 }
 
+/// Passes time, and checks that the owners 1 and 2 show only prefixes of these keys. In the end all must show all.
+fn assert_shown_in_order(nodes: &mut Nodes, expected: &str) {
+    for _ in 0..200 {
+        nodes.pass_time(1);
+        for at in [1, 2] {
+            let shown = keys(nodes, at);
+            assert!(expected.starts_with(&shown), "node {at} shows {shown:?} of {expected:?}");
+        }
+    }
+    assert_eq!([0, 1, 2].map(|at| keys(nodes, at)), [expected; 3]);
+    assert_eq!(nodes.alarms(), Vec::<String>::new());
+}
+
+/// Each of four writes reaches owner 1, owner 2 or neither, in every combination. An answer has room for one delta.
+#[test]
+#[ignore = "long: many clusters"]
+fn surviving_writes_show_in_order_after_their_author_loses_the_disk() {
+    for combination in 0..81 {
+        let mut nodes = Nodes::new(3, Settings { over_after_ms: 0, answer_bytes: 1, ..Settings::default() });
+        let mut survivors = Vec::new();
+        for (key, place) in [("a", 1), ("b", 3), ("c", 9), ("d", 27)] {
+            let receivers = [&[][..], &[1], &[2]][combination / place % 3];
+            write_reaching(&mut nodes, 0, set(key), receivers);
+            survivors.extend(receivers.first().map(|_| key));
+        }
+        nodes.wipe(0);
+        assert_shown_in_order(&mut nodes, &survivors.join(" "));
+    }
+}
+
+#[test]
+fn owners_exchange_the_held_deltas_that_each_needs_also_beyond_their_limit() {
+    let mut nodes = with_small_pages(3);
+    write_reaching(&mut nodes, 0, set("lost"), &[]);
+    let written: Vec<String> = (100..300).map(|number| number.to_string()).collect();
+    for (number, key) in written.iter().enumerate() {
+        write_reaching(&mut nodes, 0, set(key), &[1 + number % 2]);
+    }
+    nodes.core(1).set_waiting_limit(0);
+    nodes.wipe(0);
+    assert_shown_in_order(&mut nodes, &written.join(" "));
+}
+
+/// Only the second lost write names `a` as its need, so owner 2 does not search for that.
+#[test]
+fn write_after_a_lost_one_waits_for_an_earlier_write_that_another_owner_holds() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    write_reaching(&mut nodes, 0, set("lost"), &[]);
+    write_reaching(&mut nodes, 0, set("a"), &[1]);
+    nodes.lose(|_, _, _| true);
+    nodes.restart(0);
+    write_reaching(&mut nodes, 0, set("lost"), &[]);
+    nodes.lose(|_, _, message| !is_delta(message));
+    write_reaching(&mut nodes, 0, set("z"), &[2]);
+    nodes.wipe(0);
+    nodes.lose(|from, _, message| from == 1 && matches!(message, Message::Survey(..)));
+    for _ in 0..200 {
+        nodes.pass_time(1);
+        assert_ne!(keys(&nodes, 2), "z");
+    }
+    assert_eq!(keys(&nodes, 2), "a z");
+}
+
 #[test]
 fn need_is_released_only_once_its_silent_holder_is_removed() {
     let mut nodes = Nodes::new(4, Settings::default());
@@ -175,7 +238,7 @@ fn need_is_released_after_other_owners_have_sealed_its_incarnation() {
     nodes.wipe(1);
     write_reaching(&mut nodes, 0, set("lost"), &[]);
     write_reaching(&mut nodes, 0, set("z"), &[1, 2]);
-    nodes.lose(|from, _, message| from == 1 && matches!(message, Message::Inspect(..)));
+    nodes.lose(|from, _, message| from == 1 && matches!(message, Message::Survey(..)));
     nodes.wipe(0);
     nodes.pass_time(400);
     let has_seal = |at| nodes.contents(at).clock.stretches().any(|(first, _)| first.counter == 0);

@@ -151,11 +151,17 @@ const REJOIN: CausalOrder = CausalOrder {
     faults: &[Leave(1), Join(1)],
     ..BASE
 };
+/// The author is removed, and each owner holds a delta that the other one lacks.
+const SCATTERED: CausalOrder = CausalOrder {
+    prelude: &[Write, Write, Write, Deliver { write: 1, to: 1 }, Deliver { write: 2, to: 2 }, Remove(0)],
+    faults: &[],
+    ..REJOIN
+};
 /// The partition moves while its old owner writes.
 const MOVE: CausalOrder =
     CausalOrder { roles: [Owner, Owner, Bootstrapping], writes: &[(0, BOTH), (0, FIRST)], faults: &[Leave(0)], ..BASE };
 
-const SMALL: [CausalOrder; 9] = [RELAY, CRASH, STEP, HALVES, STAND_IN, HANDOFF, BOOTSTRAP, LEAVE, REJOIN];
+const SMALL: [CausalOrder; 10] = [RELAY, CRASH, STEP, HALVES, STAND_IN, HANDOFF, BOOTSTRAP, LEAVE, REJOIN, SCATTERED];
 
 #[test]
 fn owners_show_whole_writes_in_causal_order_and_settle() {
@@ -202,6 +208,8 @@ counterexamples! {
     release_must_ask_twice: SecondRound, HANDOFF, ONLY_LOST;
     release_must_restart_after_a_change: ChangeRestartsRelease, HANDOFF, ONLY_LOST;
     release_must_need_the_reported_clocks: ReleaseNeedsClocks, REJOIN, CAUSAL;
+    answer_must_include_held_deltas: AnswerIncludesHeldDeltas, SCATTERED, ONLY_LOST;
+    member_must_send_the_wanted_deltas_that_it_holds: SendsHeldDeltas, SCATTERED, SETTLES;
     released_dot_that_a_page_has_brought_must_enter_the_clock: AdoptsReleased, BOOTSTRAP, SETTLES;
     held_delta_must_not_count_for_a_strict_quorum: StrictAckWhenApplied, LEAVE, ACKED;
     single_key_must_not_be_repaired: NoReadRepair, RELAY, CAUSAL;

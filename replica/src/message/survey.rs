@@ -1,0 +1,25 @@
+//! The answer in a search for lost events (`partition/release.rs`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::message::Change;
+
+/// A member's answer to a [`Message::Survey`](crate::Message::Survey).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SurveyAnswer {
+    /// The member holds no delta with a wanted event. These are the events that it has applied or holds.
+    Stored(Context),
+    /// Held deltas with wanted events, each after its needs. The member may have more, so it must be asked again.
+    Deltas(Vec<(Context, Vec<Change>)>),
+}
+
+impl SurveyAnswer {
+    pub(super) fn deltas(&self) -> &[(Context, Vec<Change>)] {
+        match self {
+            Self::Stored(_) => &[],
+            Self::Deltas(deltas) => deltas,
+        }
+    }
+}
