@@ -160,7 +160,7 @@ impl Message {
         if let Message::Survey(ticket, partition, _) = self
             && !theirs.has(Capabilities::SURVEYS.with_earlier())
         {
-            // Every release answers this with its clock.
+            // Every release answers `Inspect` with its clock, which lacks its held deltas.
             return Some(Cow::Owned(Message::Inspect(*ticket, *partition, crate::ByteString::default())));
         }
         if let Message::ForwardAgain(ticket, request, _) = self

@@ -161,6 +161,7 @@ impl Message {
     pub fn parts(&self) -> usize {
         match self {
             Message::Forwarded(_, _, Answer::Found(found)) => found.cells.len(),
+            Message::Surveyed(.., answer) => answer.deltas().iter().map(|(_, changes)| changes.len()).sum(),
             message => message.changes().len(),
         }
     }
@@ -490,6 +491,7 @@ impl Message {
     pub fn is_bulk(&self) -> bool {
         match self {
             Message::Missing(..) | Message::Streamed(..) | Message::PageWithNeeds(..) => true,
+            Message::Surveyed(.., answer) => !answer.deltas().is_empty(),
             // A question has no data, and must keep its place among the deltas.
             Message::Verify(_, comparison) => !comparison.what.is_question(),
             _ => false,

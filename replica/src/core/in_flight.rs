@@ -18,6 +18,8 @@ pub(super) enum RepairRequest {
     Missing(Context),
     /// The range of a stream that begins here.
     Range(Option<Cursor>),
+    /// The held deltas that have any of these events.
+    HeldDeltas(Context),
 }
 
 /// The last answer to each node for each partition, and when it was sent.

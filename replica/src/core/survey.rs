@@ -1,6 +1,7 @@
 //! Sends and answers the messages of a search for lost events (`partition/release.rs`).
 
 use crate::context::Context;
+use crate::core::in_flight::RepairRequest;
 use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -28,7 +29,7 @@ impl Core {
     fn survey_member(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, node: NodeId, ticket: Ticket) {
         let Some(local) = self.partitions.get(partition) else { return };
         if node == self.me.node {
-            let answer = SurveyAnswer::Stored(local.stored_dots());
+            let answer = SurveyAnswer::Stored(local.kept_dots());
             self.on_survey_answer(turn, partition, node, ticket, answer);
         } else {
             turn.out.push(Action::Send(node, Message::Survey(ticket, partition, local.wanted_dots())));
@@ -48,12 +49,18 @@ impl Core {
         let Some(answer) = answer else { return };
         let has_deltas = matches!(answer, SurveyAnswer::Deltas(_));
         let reply = Action::Send(from, Message::Surveyed(ticket, partition, answer));
-        if has_deltas {
-            // The asker accepts these from a fenced author, so this node's fence report must name them, also after a crash.
-            self.emit_when_on_disk(turn, partition, reply);
-        } else {
-            turn.out.push(reply);
+        if !has_deltas {
+            return turn.out.push(reply);
         }
+        let request = RepairRequest::HeldDeltas(wanted.clone());
+        if self.repairs_in_flight.is_in_flight(from, partition, &request, turn.now.mono_ms) {
+            return;
+        }
+        self.repairs_in_flight.record(from, partition, request, turn.now.mono_ms);
+        // The asker accepts the deltas even if their author is fenced. Flush first, so that a crash cannot remove them
+        // from this node's fence report.
+        self.request_flush(partition);
+        self.emit_when_on_disk(turn, partition, reply);
     }
 
     pub(super) fn on_survey_answer(
@@ -78,8 +85,8 @@ impl Core {
         }
     }
 
-    /// Holds a member's deltas, and asks it for the rest. The limit on held deltas does not apply, because those that
-    /// fill it may wait for these.
+    /// Holds a member's deltas, and asks it for the rest. The limit on held deltas does not apply, because the deltas
+    /// that are held already may need the new ones.
     fn on_wanted_deltas(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -88,6 +95,10 @@ impl Core {
         ticket: Ticket,
         deltas: &[(Context, Vec<Change>)],
     ) {
+        // The member then has not answered, so nothing is released until there is room.
+        if !self.has_room() {
+            return;
+        }
         let has_news = self.transact_or_warn(turn, partition, |local, txn| Ok(local.hold_wanted(txn, ticket, deltas)));
         if has_news != Some(true) {
             return;

@@ -79,10 +79,10 @@ impl Core {
         self.waiting.partitions.keys().filter_map(|id| self.partitions.get(*id)).map(Partition::waiting_bytes).sum()
     }
 
-    /// Returns the events that this node has applied or holds.
+    /// Returns the events that this node has applied, is applying or holds.
     #[cfg(feature = "world")]
-    pub(crate) fn stored_dots(&self, partition: PartitionId) -> Option<Context> {
-        self.partitions.get(partition).map(Partition::stored_dots)
+    pub(crate) fn kept_dots(&self, partition: PartitionId) -> Option<Context> {
+        self.partitions.get(partition).map(Partition::kept_dots)
     }
 
     /// Sets the approximate limit on the size of the deltas that wait for earlier writes. The default is 256 MiB.

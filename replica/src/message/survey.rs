@@ -9,9 +9,9 @@ use crate::message::Change;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SurveyAnswer {
-    /// The member holds no delta with a wanted event. These are the events that it has applied or holds.
+    /// The member has no wanted delta to send. These are the events that it has applied, is applying or holds.
     Stored(Context),
-    /// Held deltas with wanted events, each after its needs. The member may have more, so it must be asked again.
+    /// Held deltas with wanted events, each paired with its needs. The member may have more, so it must be asked again.
     Deltas(Vec<(Context, Vec<Change>)>),
 }
 

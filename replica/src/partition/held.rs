@@ -148,8 +148,8 @@ impl Partition {
         Ok((Some(merged), record.len()))
     }
 
-    /// Returns the first held deltas that have any of these events, each after its needs. They take at most `max_bytes`,
-    /// unless it is only one. Damaged ones are left out.
+    /// Returns the first held deltas that have any of these events, each paired with its needs. Only a single delta may
+    /// exceed `max_bytes`. Damaged ones are left out.
     pub(super) fn read_held(
         &self,
         txn: &Txn<'_>,
@@ -157,12 +157,13 @@ impl Partition {
         max_bytes: usize,
     ) -> Result<Vec<(Context, Vec<Change>)>, StoreError> {
         let mut deltas = Vec::new();
-        if self.held.dots.intersection(events).is_empty() {
-            return Ok(deltas);
-        }
-        let mut bytes = 0;
+        let Some((lowest, _)) = self.held.dots.intersection(events).stretches().next() else { return Ok(deltas) };
         let prefix = DotTable::Held.prefix(self.id);
-        txn.scan(&prefix, &prefix, &mut |path, record| {
+        // The scan skips the earlier pages, unless the lowest event is in the middle of a delta.
+        let lowest_path = DotTable::Held.record(self.id, &lowest);
+        let start: &[u8] = if txn.get(&lowest_path)?.is_some() { &lowest_path } else { &prefix };
+        let mut bytes = 0;
+        txn.scan(&prefix, start, &mut |path, record| {
             let Ok(first) = DotTable::dot_in(path) else { return ControlFlow::Continue(()) };
             let dots = Head::of(&first, record).map(|head| dots_between(&first, &head.last));
             if dots.is_none_or(|dots| dots.intersection(events).is_empty()) {

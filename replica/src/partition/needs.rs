@@ -115,6 +115,15 @@ impl Partition {
         dots
     }
 
+    /// As [`Partition::stored_dots`], with the rest of the current step. No failure of another node can lose these.
+    pub(crate) fn kept_dots(&self) -> Context {
+        let mut dots = self.stored_dots();
+        if let Some(goal) = &self.waiting.step_goal {
+            dots.union(&self.unmet(goal));
+        }
+        dots
+    }
+
     /// As [`Partition::stored_dots`], with the events of transfers, which may yet be discarded.
     pub(crate) fn received_dots(&self) -> Context {
         let mut dots = self.stored_dots();

@@ -2,10 +2,11 @@
 //!
 //! An event is lost if its author crashed before storing or sending it, lost its disk, or was removed. A replica that
 //! waits for such an event asks every member for the events that it has. It asks twice, because a handoff can move an
-//! event past one round. Each round has its own ticket, because an older answer could be from before the event.
+//! event to a member that has already answered. Each round has its own ticket, because an older answer could be from
+//! before the event.
 //!
-//! A member has an event if its clock or a held delta contains it. No pull brings a held delta, and two members may each
-//! hold one that the other needs. So a member answers with the wanted deltas that it holds.
+//! A member has an event if its clock, its current step or a held delta contains it. No pull brings a held delta, and two
+//! members may each hold one that the other needs. So a member answers with the wanted deltas that it holds.
 //!
 //! A seal (`crate::context`) does not count: it covers the lost events of earlier incarnations too, and no pull brings those.
 
@@ -95,9 +96,8 @@ impl Partition {
             return Ok(SurveyAnswer::Deltas(deltas));
         }
         // A wanted delta that is held and was not read is damaged, so the asker must not wait for it.
-        let mut stored = self.held.dots.minus(wanted);
-        stored.union(&self.meta.clock);
-        Ok(SurveyAnswer::Stored(stored))
+        let damaged = self.meta.clock.lacking(&self.held.dots.intersection(wanted));
+        Ok(SurveyAnswer::Stored(self.kept_dots().minus(&damaged)))
     }
 
     /// Holds those of a member's deltas that are still searched for. Returns whether there were any.

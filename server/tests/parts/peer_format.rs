@@ -12,7 +12,8 @@ use replica::{
     AckLevel, Actor, Answer, ByteString, CellId, CellKind, Change, ClockNote, Cluster, ClusterId, Compared, Comparison,
     Context, Cursor, Delivery, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Member,
     Members, Message, MissingKeys, NodeId, Observed, Operation, OwnerReport, Page, Part, PartitionId, PartitionSet,
-    PeerEntropy, Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, Ticket, Write, Written,
+    PeerEntropy, Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, SurveyAnswer, Ticket, Write,
+    Written,
 };
 use server::fault::Faults;
 use server::peer::{Capabilities, Hello, Lane, PeerFrame, Reply, Versions, Welcome};
@@ -298,6 +299,12 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("ordered-relay", ordered(Delivery::Relay(vec![node(2)]))),
         ("delta-waiting", core(Message::DeltaWaiting(ticket, partition, AckLevel::Disk))),
         ("page-with-needs", core(Message::PageWithNeeds(partition, Page::Missing(Box::new(page)), context()))),
+        ("survey", core(Message::Survey(ticket, partition, context()))),
+        ("surveyed-stored", core(Message::Surveyed(ticket, partition, SurveyAnswer::Stored(context())))),
+        (
+            "surveyed-deltas",
+            core(Message::Surveyed(ticket, partition, SurveyAnswer::Deltas(vec![(context(), vec![change()])]))),
+        ),
     ]);
     frames
 }

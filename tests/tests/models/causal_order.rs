@@ -390,7 +390,8 @@ impl CausalOrder {
         require(inquiry.answered >> member & 1 == 0 && world.nodes[member].role != Role::Removed)?;
         inquiry.answered |= 1 << member;
         let node = world.nodes[member];
-        inquiry.reported |= node.clock | self.under(Guard::AnswerIncludesHeldDeltas, node.held | node.step.deltas);
+        inquiry.reported |=
+            node.clock | node.step.dots | self.under(Guard::AnswerIncludesHeldDeltas, node.held | node.step.deltas);
         let asker = usize::from(inquiry.asker);
         let sent = self.under(Guard::SendsHeldDeltas, node.held & inquiry.wanted);
         for delta in world.writes.into_iter().filter(|delta| delta.dots & sent != 0) {
@@ -496,7 +497,8 @@ impl CausalOrder {
         let clock = node.clock;
         world.nodes[at].held = union(world.deltas(world.nodes[at].held & !clock).map(|delta| delta.dots));
         let minted = union(world.writes.iter().map(|write| write.dots));
-        world.lost |= minted & !union(world.nodes.iter().map(|node| node.clock | node.held | node.step.deltas));
+        world.lost |=
+            minted & !union(world.nodes.iter().map(|node| node.clock | node.held | node.step.deltas | node.step.dots));
         Some(())
     }
 

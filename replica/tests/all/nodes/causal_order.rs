@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use replica::{
-    Actor, Answer, ByteString, Context, DAMAGED, Dot, Event, Failure, Found, Incarnation, Keys, Message, Operation,
-    Page, Procedures, Quorum, QuorumKind, Read, Request, RequestId, Settings, Write,
+    Actor, Answer, ByteString, Context, DAMAGED, Dot, Event, Failure, Found, Incarnation, Intake, Keys, Message,
+    Operation, Page, Procedures, Quorum, QuorumKind, Read, Request, RequestId, Settings, SurveyAnswer, Write,
 };
 
 use super::support::{Nodes, partition, request, unbundled};
@@ -195,6 +195,74 @@ fn owners_exchange_the_held_deltas_that_each_needs_also_beyond_their_limit() {
     assert_shown_in_order(&mut nodes, &written.join(" "));
 }
 
+/// Owner 1 holds `a`, and owner 2 holds `b`. Their author has lost them, and the write before them.
+fn with_scattered_deltas() -> Nodes {
+    let mut nodes = Nodes::new(3, Settings::default());
+    write_reaching(&mut nodes, 0, set("lost"), &[]);
+    write_reaching(&mut nodes, 0, set("a"), &[1]);
+    write_reaching(&mut nodes, 0, set("b"), &[2]);
+    nodes.wipe(0);
+    nodes
+}
+
+/// Returns the answers of owner 1 when owner 2 searches for these events.
+fn survey(nodes: &mut Nodes, wanted: &Context) -> Vec<SurveyAnswer> {
+    let question = Event::Peer(nodes.id(2), Message::Survey(replica::Ticket(1), partition(), wanted.clone()));
+    let answers = nodes.handle(1, question).into_iter().filter_map(|(_, message)| match message {
+        Message::Surveyed(.., answer) => Some(answer),
+        _ => None,
+    });
+    answers.collect()
+}
+
+fn clock(nodes: &mut Nodes, at: usize) -> Context {
+    nodes.core(at).clock(partition()).expect("it has the partition").clone()
+}
+
+#[test]
+fn owner_without_room_neither_stores_nor_skips_the_held_delta_of_another() {
+    let mut nodes = with_scattered_deltas();
+    nodes.core(2).set_intake(Intake::Removals);
+    nodes.pass_time(150);
+    assert_eq!(keys(&nodes, 2), "");
+    nodes.core(2).set_intake(Intake::All);
+    assert_shown_in_order(&mut nodes, "a b");
+}
+
+#[test]
+fn held_delta_is_sent_once_for_any_of_its_events_unless_it_is_damaged_or_not_on_disk() {
+    let ask = |prepare: fn(&mut Nodes), is_damaged: bool| {
+        let mut nodes = Nodes::new(3, Settings::default());
+        prepare(&mut nodes);
+        write_reaching(&mut nodes, 0, set("lost"), &[]);
+        write_reaching(&mut nodes, 0, add_batch(), &[1]);
+        assert!(nodes.core(1).waiting_bytes() > 0);
+        if is_damaged {
+            assert_eq!(nodes.tamper(1, b'H', b"H", Some(DAMAGED)), 1);
+        }
+        let last_event: Context = clock(&mut nodes, 0).stretches().map(|(_, last)| last).collect();
+        (survey(&mut nodes, &last_event), survey(&mut nodes, &last_event), last_event)
+    };
+    let (first, second, _) = ask(|_| (), false);
+    assert!(matches!(&first[..], [SurveyAnswer::Deltas(deltas)] if deltas.len() == 1), "{first:?}");
+    assert_eq!(second, []);
+
+    let (first, _, wanted) = ask(|_| (), true);
+    assert!(matches!(&first[..], [SurveyAnswer::Stored(stored)] if !stored.covers(&wanted)), "{first:?}");
+
+    let (first, ..) = ask(Nodes::hold_flushes, false);
+    assert_eq!(first, []);
+}
+
+#[test]
+fn owner_in_a_step_reports_the_rest_of_the_step_in_a_search_for_lost_events() {
+    let mut nodes = with_missed_batch(false);
+    begin_step(&mut nodes);
+    let batch = clock(&mut nodes, 0);
+    let answers = survey(&mut nodes, &batch);
+    assert!(matches!(&answers[..], [SurveyAnswer::Stored(stored)] if stored.covers(&batch)), "{answers:?}");
+}
+
 /// Only the second lost write names `a` as its need, so owner 2 does not search for that.
 #[test]
 fn write_after_a_lost_one_waits_for_an_earlier_write_that_another_owner_holds() {
@@ -378,7 +446,7 @@ fn owner_in_a_step_answers_no_fetch_and_its_pages_need_the_rest_of_the_step() {
     let third = nodes.id(2);
     let fetch = Message::Fetch(replica::Ticket(1), partition(), "batch".into(), Read::All, 0);
     assert!(matches!(nodes.handle(1, Event::Peer(third, fetch))[..], [(_, Message::FetchedNothing(..))]));
-    let sent = nodes.handle(1, Event::Peer(third, Message::Pull(partition(), replica::Context::new())));
+    let sent = nodes.handle(1, Event::Peer(third, Message::Pull(partition(), Context::new())));
     assert!(matches!(sent[..], [(_, Message::PageWithNeeds(_, Page::Missing(_), _))]), "{sent:?}");
 }
 
