@@ -5,6 +5,7 @@
 
 mod bundles;
 mod causal_order;
+mod cleanup;
 mod handover;
 mod pipelines;
 mod routes;
@@ -402,6 +403,7 @@ fn all() -> impl Iterator<Item = &'static Mutant> {
         rules::RULES,
         causal_order::RULES,
         bundles::RULES,
+        cleanup::RULES,
         handover::RULES,
         pipelines::RULES,
         routes::RULES,
@@ -485,6 +487,10 @@ fn test(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
     let mut run = cargo(work_dir);
     // The copy has no `.cargo`, and lies three folders below the checkout.
     run.args(mutant.args).args(["--config", "../../../.cargo/optimized.toml"]).env("DOTTED_SEED_SCALE", "1");
+    // With small codegen units, little besides the changed module is optimized again.
+    for package in ["replica", "server"] {
+        run.arg("--config").arg(format!("profile.dev.package.{package}.codegen-units=256"));
+    }
     let output = run.args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     match stdout.lines().find(|line| line.ends_with("... FAILED")) {
