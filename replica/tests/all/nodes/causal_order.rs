@@ -660,6 +660,24 @@ fn owner_that_has_given_up_its_old_copy_runs_no_call_that_depends_on_the_data() 
     assert!(is_written(&nodes.send(1, set("blind"))));
 }
 
+/// The own copy is left out, so the digest of an absent key equals that of the other owner.
+#[test]
+fn owner_that_has_given_up_its_old_copy_learns_from_another_that_a_key_is_absent() {
+    let mut nodes = with_missed_batch(false);
+    nodes.core(1).set_waiting_limit(0);
+    nodes.lose(after_pages(3));
+    nodes.pass_time(11);
+    (0..3).for_each(|number| write_reaching(&mut nodes, 0, set(&format!("k{number}")), &[1]));
+    nodes.up(&[1, 2]);
+    let sent = nodes.handle_unclaimed(1, at_once(read("absent", Quorum::of(1))));
+    let [(_, fetch @ Message::Fetch(..))] = &sent[..] else { panic!("{sent:?}") };
+    let sent = nodes.handle(2, Event::Peer(nodes.id(1), fetch.clone()));
+    let [(_, same @ Message::FetchedSame(..))] = &sent[..] else { panic!("{sent:?}") };
+    let sent = nodes.handle(1, Event::Peer(nodes.id(2), same.clone()));
+    let [.., (_, Message::Forwarded(.., Answer::Found(found)))] = &sent[..] else { panic!("{sent:?}") };
+    assert_eq!(found.kind, None);
+}
+
 #[test]
 fn delta_waits_for_what_its_author_had_received_by_a_stream() {
     let mut nodes = with_missed_batch(true);

@@ -208,25 +208,26 @@ fn owner_that_comes_into_reach_during_a_read_does_not_make_a_stand_ins_part_of_a
     assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
 }
 
-/// Owner 1 has the stand-in's value, so it answers without a state. Owner 0 has a newer one, and answers first.
+/// Stand-in 4 coordinates. Owner 1 has its value, so it answers without a state.
+/// Owner 0 has a newer one, and answers first.
 #[test]
 fn owner_that_comes_into_reach_during_a_read_counts_if_it_has_the_value_of_the_stand_in() {
     let set = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
     for (returning, required_owners, expected) in [(&[1][..], 1, "milk"), (&[0, 1], 2, "bread")] {
         let mut nodes = Nodes::new(6, Settings::default());
         nodes.lose(|_, to, message| match message {
-            Message::Fetch(..) => to > 3,
+            Message::Fetch(..) => to > 2,
             message => matches!(message, Message::Clock(..)),
         });
-        nodes.up(&[0, 1, 3]);
+        nodes.up(&[0, 1, 4]);
         nodes.send(0, set("milk"));
         nodes.up(&[0]);
         nodes.send(0, replica::Request { quorum: Quorum::of(1), ..set("bread") });
-        assert_eq!(value_at(&nodes, 3, "cart").as_deref(), Some("milk"));
+        assert_eq!(value_at(&nodes, 4, "cart").as_deref(), Some("milk"));
 
         nodes.up(&[3, 4, 5]);
         let quorum = Quorum::of(1 + required_owners);
-        assert!(nodes.send(3, replica::Request { quorum, ..request("cart", read_value()) }).is_empty());
+        assert!(nodes.send(4, replica::Request { quorum, ..request("cart", read_value()) }).is_empty());
         let answers = nodes.answers_to(|nodes| {
             nodes.up(&[returning, &[3, 4, 5]].concat());
             nodes.pass_time(100);
@@ -236,6 +237,26 @@ fn owner_that_comes_into_reach_during_a_read_counts_if_it_has_the_value_of_the_s
         let cell = found.cell(&CellId::value()).expect("the key exists");
         assert_eq!(reading::winner(&cell.live).as_deref(), Some(expected.as_bytes()));
     }
+}
+
+#[test]
+fn owner_that_comes_into_reach_during_a_read_at_a_bootstrapping_node_counts_if_the_key_is_absent() {
+    let mut nodes = Nodes::new(6, Settings::default());
+    nodes.lose(|_, to, message| match message {
+        Message::Fetch(..) => to > 2,
+        message => matches!(message, Message::Clock(..)),
+    });
+    nodes.replace(0, 4);
+    nodes.set_bootstrapped(&[1, 2]);
+    nodes.up(&[3, 4, 5]);
+    assert!(nodes.send(4, request("cart", read_value())).is_empty());
+    let answers = nodes.answers_to(|nodes| {
+        nodes.up(&[1, 2, 3, 4, 5]);
+        nodes.pass_time(100);
+    });
+    let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
+    assert_eq!(found.receipt.nodes(Part::Owner).count(), 2);
+    assert_eq!(found.kind, None);
 }
 
 /// A stand-in reads a set while no owner is in reach. Then an owner returns that has missed the set's last two writes.

@@ -264,7 +264,7 @@ pub(super) const RULES: &[Mutant] = &[
         args: NODES,
     },
     Mutant {
-        name: "a returning owner with an equal digest is refused without stand-ins",
+        name: "an owner with an equal digest is refused without stand-ins",
         file: "replica/src/core/coordinate/read/answers.rs",
         guard: " || reading.stand_in_clock.is_empty()",
         replacement: "",
