@@ -117,6 +117,7 @@ impl Core {
             Message::Inspected(ticket, _, report) if self.pending_requests.contains_key(&ticket) => {
                 self.on_inspected(turn, from, ticket, *report);
             }
+            // A node of an earlier release gets `Inspect` in place of `Survey`.
             Message::Inspected(ticket, _, report) => {
                 self.on_survey_answer(turn, partition, from, ticket, SurveyAnswer::Stored(report.clock));
             }

@@ -95,7 +95,7 @@ impl Core {
         ticket: Ticket,
         deltas: &[(Context, Vec<Change>)],
     ) {
-        // The member then has not answered, so nothing is released until there is room.
+        // Without room, the answer is dropped. The member is asked again, and no event is released meanwhile.
         if !self.has_room() {
             return;
         }
