@@ -118,8 +118,12 @@ impl Capabilities {
     pub const FOLDS: Self = Self(8_796_093_022_208);
     /// Reports and sends its held deltas to a replica that searches for lost events.
     pub const SURVEYS: Self = Self(17_592_186_044_416);
+    /// Tells its peers when it is busy, and waits for a peer that is.
+    pub const BUSY_NOTICES: Self = Self(35_184_372_088_832);
+    /// Its application gathers all keys while every node holds every key, and spreads them when the cluster grows.
+    pub const DEFAULT_SLOT: Self = Self(70_368_744_177_664);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::SURVEYS.with_earlier();
+    pub const OURS: Self = Self::DEFAULT_SLOT.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -35,6 +35,7 @@ mod zones;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use causal::HybridClock;
@@ -126,6 +127,8 @@ pub struct Core {
     handovers: Handovers,
     /// Whether all nodes have [`Capabilities::FOLDS`](crate::Capabilities::FOLDS).
     folds_counters: bool,
+    /// Whether all nodes have [`Capabilities::BUSY_NOTICES`](crate::Capabilities::BUSY_NOTICES).
+    waits_for_busy_nodes: bool,
     /// Counts the memory held by reads that wait for other nodes.
     read_budget: ReadBudget,
     /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
@@ -247,6 +250,7 @@ impl Core {
             sent_writes: SentWrites::default(),
             handovers: Handovers::default(),
             folds_counters: false,
+            waits_for_busy_nodes: false,
             read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
             refused_hint_count: 0,
@@ -380,6 +384,15 @@ impl Core {
             only_partition = None;
         }
         self.end_event(turn, only_partition);
+    }
+
+    /// Tells the core that its process has answered its peers throughout these monotonic times. A gap between events that
+    /// lies within them was this core's own work, and is not taken for a pause.
+    pub fn note_awake(&mut self, awake_ms: Range<u64>) {
+        if awake_ms.contains(&self.last_event_ms) {
+            self.last_event_wall_ms += awake_ms.end - self.last_event_ms;
+            self.last_event_ms = awake_ms.end;
+        }
     }
 
     /// Notices if the process was paused since the last event.

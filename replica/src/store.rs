@@ -128,35 +128,25 @@ pub fn merge_scan<'o, E>(
     visit: &mut Visit<'_>,
     below: impl FnOnce(&mut Visit<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    merge_edits(above, order, visit, below)
-}
-
-/// As [`merge_scan`], for edits that may own their keys.
-fn merge_edits<E>(
-    above: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)>,
-    order: Ordering,
-    visit: &mut Visit<'_>,
-    below: impl FnOnce(&mut Visit<'_>) -> Result<(), E>,
-) -> Result<(), E> {
     let mut above = above.peekable();
     let mut stopped = false;
     below(&mut |key, value| {
-        while let Some((mine, edit)) = above.next_if(|(mine, _)| mine.as_ref().cmp(key) == order) {
-            if edit.is_some_and(|value| visit(mine.as_ref(), value.as_ref()).is_break()) {
+        while let Some((mine, edit)) = above.next_if(|(mine, _)| (*mine).cmp(key) == order) {
+            if edit.is_some_and(|value| visit(mine, value).is_break()) {
                 stopped = true;
                 return ControlFlow::Break(());
             }
         }
-        let flow = match above.next_if(|(mine, _)| mine.as_ref() == key) {
+        let flow = match above.next_if(|(mine, _)| *mine == key) {
             Some((_, None)) => ControlFlow::Continue(()),
-            Some((_, Some(newer))) => visit(key, newer.as_ref()),
+            Some((_, Some(newer))) => visit(key, newer),
             None => visit(key, value),
         };
         stopped = flow.is_break();
         flow
     })?;
     while !stopped && let Some((mine, edit)) = above.next() {
-        stopped = edit.is_some_and(|value| visit(mine.as_ref(), value.as_ref()).is_break());
+        stopped = edit.is_some_and(|value| visit(mine, value).is_break());
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The state that a node's threads share.
 
+pub(crate) mod activity;
 pub(crate) mod bootstrap;
 pub(crate) mod budget;
 mod clock;
@@ -113,6 +114,7 @@ pub struct Node {
     #[doc(hidden)]
     pub drain: Drain,
     pub(crate) workers: Vec<WorkerHandle>,
+    pub(crate) activity: activity::Activity,
     pub(crate) tasks: tasks::Tasks,
     pub(crate) threads: threads::Threads,
 

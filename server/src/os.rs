@@ -8,3 +8,4 @@ pub mod logging;
 pub mod memory;
 pub mod signals;
 pub mod systemd;
+pub(crate) mod thread;

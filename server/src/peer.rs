@@ -246,9 +246,11 @@ impl Peers {
             PeerFrame::Query(_) if !link.requests.capabilities().has(Capabilities::READ_BARRIERS) => return,
             PeerFrame::Usage(_) if !link.requests.capabilities().has(Capabilities::QUOTAS) => return,
             PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,
+            PeerFrame::Busy(_) if !link.requests.capabilities().has(Capabilities::BUSY_NOTICES) => return,
+            PeerFrame::Copied(_) if !link.requests.capabilities().has(Capabilities::DEFAULT_SLOT) => return,
             _ => encode(frame),
         };
-        let is_gossip = matches!(frame, PeerFrame::Gossip(_));
+        let is_gossip = matches!(frame, PeerFrame::Gossip(_) | PeerFrame::Busy(_));
         self.queue_frame(to, &link.requests, Outgoing { bytes, is_gossip, ..Outgoing::default() }, delay);
     }
 
@@ -297,6 +299,14 @@ impl Peers {
             }
         }
         common
+    }
+
+    /// Keeps the frames for a busy node queued for that much longer: it returns no credit meanwhile.
+    pub(crate) fn allow_busy_time(&self, node: NodeId, busy_ms: u64) {
+        if let Some(link) = self.links().get(&node) {
+            link.requests.allow_busy_time(busy_ms);
+            link.bulk.allow_busy_time(busy_ms);
+        }
     }
 
     /// Returns whether a worker has sent a node a message since the last call.

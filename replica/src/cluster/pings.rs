@@ -6,7 +6,7 @@
 //! | [`SILENT_MS`], if those agree | silent | reads and retryable writes go to the next owner |
 //! | [`SILENCE_MS`](super::SILENCE_MS) | unreachable | so do conditional commands |
 //!
-//! A busy node can look silent. Conditional commands wait for the last step, so that it does not get a rival for them.
+//! A node that is short of CPU can look silent. Conditional commands wait for the last step, so that it does not get a rival for them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -9,6 +9,7 @@
 //! 4. A write or a forwarded request waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
 //! 5. [`pending`] counts the responses, and answers once the quorum is reached, impossible or timed out.
 
+mod busy;
 mod catch_up;
 mod explain;
 mod fast;
@@ -56,6 +57,7 @@ pub(super) use write::CALL_BYTES_PER_RECORD;
 pub(super) struct PendingRequest {
     /// The client or node that gets the answer.
     origin: Origin,
+    began_ms: u64,
     deadline_ms: u64,
     /// Whether it is a client's forwarded request with the default timeout, which gets more time if its coordinator fails.
     may_wait_longer: bool,
@@ -138,6 +140,7 @@ impl Task {
         let deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms);
         PendingRequest {
             origin,
+            began_ms: turn.now.mono_ms,
             deadline_ms,
             may_wait_longer: false,
             partition,

@@ -29,6 +29,7 @@ impl Core {
         self.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
         self.handovers.is_enabled = common.has(Capabilities::HANDOVERS);
         self.folds_counters = common.has(Capabilities::FOLDS);
+        self.waits_for_busy_nodes = common.has(Capabilities::BUSY_NOTICES);
         self.set_moves_keys(common.has(Capabilities::LIVE_MOVES));
     }
 }

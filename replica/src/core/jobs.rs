@@ -145,6 +145,15 @@ impl Jobs {
         self.running.entry(partition).and_modify(|running| running.queued_events.push((event, now.mono_ms)));
     }
 
+    /// Takes a time for which this node was busy out of the wait of the queued events. Their senders do the same.
+    pub(super) fn allow_busy_time(&mut self, busy_ms: u64, now_ms: u64) {
+        for running in self.running.values_mut() {
+            for (_, since_ms) in &mut running.queued_events {
+                *since_ms = (*since_ms + busy_ms).min(now_ms);
+            }
+        }
+    }
+
     /// Returns a peer's message, unless it must wait. Answers and quorum reads change nothing, and have deadlines.
     pub(super) fn admit(&mut self, from: NodeId, message: Message, now: Now) -> Option<Message> {
         use Message::{DeltaHeld, DeltaRefused, DeltaWaiting, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
@@ -251,7 +260,7 @@ impl Core {
     #[must_use]
     pub fn release_partition(&mut self, now: Now, partition: PartitionId) -> Vec<Event> {
         let in_time = |(event, since_ms): (Event, u64)| match event {
-            Event::Peer(from, message) => Some(Event::Peer(from, message.after(now.mono_ms - since_ms)?)),
+            Event::Peer(from, message) => Some(Event::Peer(from, message.after(now.mono_ms.saturating_sub(since_ms))?)),
             event => Some(event),
         };
         self.jobs

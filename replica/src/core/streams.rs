@@ -60,6 +60,16 @@ impl Core {
         std::mem::take(&mut self.outbound_streams.has_sent_range)
     }
 
+    /// Returns the bytes that this node has of a partition. While it is being streamed here, also returns an estimate of its
+    /// whole size, which takes the keys that are left to be like those that have arrived.
+    #[must_use]
+    pub fn copied_bytes(&self, partition: PartitionId) -> Option<(u64, Option<u64>)> {
+        let local = self.partitions.get(partition)?;
+        let bytes = local.size().bytes;
+        let share = local.streamed_share().filter(|share| *share > 0.0);
+        Some((bytes, share.map(|share| (bytes as f64 / share) as u64)))
+    }
+
     pub(super) fn on_stream(
         &mut self,
         turn: &mut TurnState<'_>,

@@ -63,7 +63,11 @@ impl Core {
     }
 }
 
-impl Turn<'_> {
+impl<'t> Turn<'t> {
+    pub(super) fn parts(&mut self) -> (&mut Core, &mut TurnState<'t>) {
+        (self.core, &mut self.state)
+    }
+
     /// Handles an event.
     pub fn handle(&mut self, event: Event) {
         self.core.on_event(&mut self.state, event);

@@ -66,6 +66,10 @@ impl WaitingPieces {
         self.ready.insert(partition);
     }
 
+    pub(super) fn ready_partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
+        self.ready.iter().copied()
+    }
+
     /// Returns when the next slice is due.
     pub(super) fn next_ms(&self, flushed_batch: BatchSeq) -> Option<u64> {
         (!self.ready.is_empty() && self.awaited_batch <= flushed_batch).then_some(self.next_slice_ms)

@@ -5,13 +5,14 @@
 //! sender's clock and residual at the start. It is part of the context of every cell that the cursor has passed, and is
 //! added to the clock only when the stream ends.
 //!
-//! A stream that is cut off before its last range starts again. A partition is also streamed if more than 65,536 events
-//! are missing, if an event cleared it, or if one key's changes exceed an answer.
+//! A stream that is cut off before its last range starts again. A partition is also streamed if the missing events are larger
+//! than it is, if an event cleared it, or if one key's changes exceed an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Cell, NodeId, PartitionId};
 use crate::message::{Cursor, KeyState, StreamedRange};
@@ -90,6 +91,12 @@ impl Partition {
         Ok((StreamedRange { after, upto, keys, clock, residual, noted }, bytes))
     }
 
+    /// Returns the part of the keys that the inbound stream has brought, from 0 to 1. Keys arrive in the order of their hashes.
+    pub(crate) fn streamed_share(&self) -> Option<f64> {
+        let cursor = self.inbound()?.cursor.as_ref()?;
+        Some(hash_of(&cursor.key.0) as f64 / u64::MAX as f64)
+    }
+
     /// Returns the residuals of all keys and cells.
     fn all_residuals(&self, txn: &Txn<'_>) -> Result<Vec<(Place, Context)>, StoreError> {
         let prefix = record::residuals(self.id);
@@ -149,6 +156,11 @@ impl Partition {
             *bytes += key::size_of(&open.record.value);
             cells.push((CellId::value(), open.record.value.clone()));
         }
+        let residual = open.record.residual;
+        if open.record.cell_count == 0 {
+            // A scan would read the store, and leave a marker in the table, for each string.
+            return Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, None));
+        }
         let prefix = record::cells(self.id, key);
         let start = from.map_or(prefix.clone(), |cell| record::cell(self.id, key, cell));
         txn.scan(&prefix, &start, &mut |path, value| {
@@ -171,7 +183,6 @@ impl Partition {
             ControlFlow::Continue(())
         })?;
         damaged.map_or(Ok(()), Err)?;
-        let residual = open.record.residual;
         Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, last_cell))
     }
 
@@ -248,10 +259,7 @@ impl Partition {
         let end = range.upto.as_ref().map(path_of);
         let mut keys: BTreeSet<Vec<u8>> = range.keys.iter().map(|state| state.key.0.clone()).collect();
         let mut damaged = None;
-        txn.scan(&table, &start, &mut |path, _| {
-            if end.as_ref().is_some_and(|end| path > end.as_slice()) {
-                return ControlFlow::Break(());
-            }
+        let mut add = |path: &[u8], _: &[u8]| {
             match record::key_in(path) {
                 Ok(key) => keys.insert(key.to_vec()),
                 Err(error) => {
@@ -260,7 +268,11 @@ impl Partition {
                 }
             };
             ControlFlow::Continue(())
-        })?;
+        };
+        match end {
+            Some(last) => txn.scan_between(&table, &start[..]..&[&last[..], &[0]].concat(), &mut add)?,
+            None => txn.scan(&table, &start, &mut add)?,
+        }
         damaged.map_or(Ok(keys), Err)
     }
 

@@ -12,8 +12,9 @@ use crate::digest::{hash_of, mix};
 use crate::id::{Actor, Cell};
 use crate::model::place::{CellId, CellKind};
 
-/// The most keys of one partition, and the rounds of a second for which each stays after its last watch.
-const MAX_KEYS: usize = 1_024;
+/// The most keys of one partition, which may have all keys of the store.
+const MAX_KEYS: usize = 65_536;
+/// The rounds of a second for which each stays after its last watch.
 const LIFETIME_ROUNDS: u16 = 300;
 /// The name of the cell in which the server keeps a stream's last id and counters.
 const STREAM_STATE: &[u8] = &[0xff; 17];

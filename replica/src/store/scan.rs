@@ -1,13 +1,13 @@
 //! Scans of the table, which read the store where the table is incomplete.
 
 use std::cell::RefCell;
-use std::cmp::Ordering;
+use std::iter::Peekable;
 use std::ops::ControlFlow;
 
 use crate::error::StoreError;
 use crate::store::table::Removals;
-use crate::store::tree::{Direction, Joiner, Lookup, Path, PathBuf, ScanItem, Span, Tree, span_end};
-use crate::store::{Store, Table, Visit, merge_edits, prefix_end};
+use crate::store::tree::{Direction, Joiner, Lookup, Node, Path, Scan, ScanItem, Span, Tree, span_end};
+use crate::store::{Store, Table, Visit, prefix_end};
 
 /// The size of the first load of a scan, for callers that stop early. Each further one is four times as large. After
 /// the last, the scan reads the store without keeping anything.
@@ -27,8 +27,56 @@ fn successor(path: &[u8]) -> Vec<u8> {
     [path, &[0]].concat()
 }
 
+/// Visits the tree's records up to a stored record, and that record. With `None` it visits the rest of the tree's.
+type VisitUpTo<'v> = dyn FnMut(Option<(&[u8], &[u8])>) -> ControlFlow<()> + 'v;
+
 /// The remaining span of a scan.
 type Rest = (Vec<u8>, Option<Vec<u8>>);
+
+/// The records that a tree has in a span, to be merged with those of the store.
+struct TreeRecords<'t> {
+    scan: Peekable<Scan<'t>>,
+    direction: Direction,
+}
+
+impl<'t> TreeRecords<'t> {
+    fn new(tree: &'t Tree, span: Span<'t>, direction: Direction) -> Self {
+        Self { scan: tree.scan(span, direction).peekable(), direction }
+    }
+
+    /// Returns the leaf and slot of the next record, unless it comes after `limit`.
+    ///
+    /// The search ends at the limit too. A tree may have millions of markers before its next record, and a page of a scan
+    /// must not pay for those beyond it.
+    fn next_up_to(&mut self, limit: Option<&[u8]>) -> Option<(&'t Node, usize)> {
+        loop {
+            let position = match self.scan.peek()? {
+                ScanItem::Record(leaf, index) => Some(leaf.path(*index)),
+                ScanItem::Unknown(passed) => *passed,
+            };
+            if let (Some(position), Some(limit)) = (position, limit) {
+                let is_beyond = match self.direction {
+                    Direction::Ascending => position.compare(limit).is_gt(),
+                    Direction::Descending => position.compare(limit).is_lt(),
+                };
+                if is_beyond {
+                    return None;
+                }
+            }
+            #[cfg(test)]
+            TREE_STEPS.set(TREE_STEPS.get() + 1);
+            if let ScanItem::Record(leaf, index) = self.scan.next()? {
+                return Some((leaf, index));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The number of records and gaps that merges have passed.
+    pub(super) static TREE_STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 impl Scanner<'_> {
     /// Returns whether the records are worth keeping: the cells of one key, or an index that is read from its start.
@@ -56,6 +104,13 @@ impl Scanner<'_> {
             _ => return Ok(()),
         };
         self.scan_complete(span, visit).map_or(Ok(()), |(rest, gap)| self.scan_incomplete(rest, gap, visit))
+    }
+
+    /// Visits the records from `from` up to, and not including, `end`. Both have the prefix.
+    pub(super) fn scan_between(&self, from: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        debug_assert!(from.starts_with(self.prefix) && end.starts_with(self.prefix));
+        let Some((rest, gap)) = self.scan_complete((from, Some(end)), visit) else { return Ok(()) };
+        self.scan_incomplete(rest, gap, visit)
     }
 
     /// Visits records up to the first gap. Returns the span after the last of them, and the span from the gap on.
@@ -109,12 +164,31 @@ impl Scanner<'_> {
         let end = rest.1.into_iter().chain(gap.1).min();
         let span = (&rest.0.max(gap.0)[..], end.as_deref());
         let tree = self.snapshot();
-        let records = tree.scan(span, self.direction).filter_map(|step| match step {
-            ScanItem::Record(leaf, index) => Some((leaf.path(index).to_buf(), Some(leaf.value(index).to_cow()))),
-            ScanItem::Unknown(_) => None,
-        });
-        let order = if self.direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
-        merge_edits(records, order, visit, |visit| self.scan_store(span, visit))
+        let mut records = TreeRecords::new(&tree, span, self.direction);
+        self.merge_with_store(span, &mut |stored| {
+            while let Some((leaf, index)) = records.next_up_to(stored.map(|(path, _)| path)) {
+                let path = leaf.path(index).to_buf();
+                visit(&path, &leaf.value(index).to_cow())?;
+                // The tree's record is the newer one.
+                if stored.is_some_and(|(stored, _)| *stored == *path) {
+                    return ControlFlow::Continue(());
+                }
+            }
+            stored.map_or(ControlFlow::Continue(()), |(path, value)| visit(path, value))
+        })
+    }
+
+    /// Passes each stored record of a span to `visit_up_to`, and then `None`, unless it stops before.
+    fn merge_with_store(&self, span: Span<'_>, visit_up_to: &mut VisitUpTo<'_>) -> Result<(), StoreError> {
+        let mut flow = ControlFlow::Continue(());
+        self.scan_store(span, &mut |path, value| {
+            flow = visit_up_to(Some((path, value)));
+            flow
+        })?;
+        if flow.is_continue() {
+            let _ = visit_up_to(None);
+        }
+        Ok(())
     }
 
     /// Copies about this many bytes of records into the table, from the start of a span in the order of the scan.
@@ -184,39 +258,27 @@ impl Scanner<'_> {
         let span = (from.max(self.prefix), end.as_deref());
         let stored_checkpoint = self.table.borrow().stored_checkpoint();
         let tree = self.snapshot();
-        let records = tree.scan(span, Direction::Ascending).filter_map(|step| match step {
-            ScanItem::Record(leaf, index) => {
-                Some((leaf.path(index).to_buf(), leaf.value(index).to_cow(), leaf.is_clean(index, stored_checkpoint)))
-            }
-            ScanItem::Unknown(_) => None,
-        });
-        let mut records = records.peekable();
+        let mut records = TreeRecords::new(&tree, span, Direction::Ascending);
         let mut lost = Vec::new();
         let mut unexpected = Vec::new();
-        let mut visit_up_to = |stored: Option<(&[u8], &[u8])>| {
-            let is_next = |(path, ..): &(PathBuf, std::borrow::Cow<'_, [u8]>, _)| {
-                stored.is_none_or(|(stored, _)| **path <= *stored)
-            };
-            while let Some((path, value, is_clean)) = records.next_if(is_next) {
-                let (path, value) = (path.as_slice(), &*value);
-                lost.extend((is_clean && Some((path, value)) != stored).then(|| path.to_vec()));
-                visit(path, value)?;
-                if stored.is_some_and(|(stored, _)| stored == path) {
+        self.merge_with_store(span, &mut |stored| {
+            while let Some((leaf, index)) = records.next_up_to(stored.map(|(path, _)| path)) {
+                let path = leaf.path(index).to_buf();
+                let value = leaf.value(index).to_cow();
+                if leaf.is_clean(index, stored_checkpoint) && Some((&*path, &*value)) != stored {
+                    lost.push(path.to_vec());
+                }
+                visit(&path, &value)?;
+                if stored.is_some_and(|(stored, _)| *stored == *path) {
                     return ControlFlow::Continue(());
                 }
             }
             let Some((path, value)) = stored else { return ControlFlow::Continue(()) };
-            unexpected.extend(matches!(tree.get(path), Lookup::Absent).then(|| path.to_vec()));
+            if matches!(tree.get(path), Lookup::Absent) {
+                unexpected.push(path.to_vec());
+            }
             visit(path, value)
-        };
-        let mut flow = ControlFlow::Continue(());
-        self.scan_store(span, &mut |path, value| {
-            flow = visit_up_to(Some((path, value)));
-            flow
         })?;
-        if flow.is_continue() {
-            let _ = visit_up_to(None);
-        }
         lost.iter().chain(&unexpected).for_each(|path| self.table.borrow_mut().reconcile(path));
         Ok(lost.len())
     }

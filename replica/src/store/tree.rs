@@ -17,7 +17,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use buffer::Comparer;
-pub(super) use buffer::{Joiner, Path, PathBuf};
+pub(super) use buffer::{Joiner, Path};
 pub(crate) use buffer::{MAX_SHARING_BYTES, shared_bytes};
 pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
 pub(super) use value::{Scratch, Value};

@@ -271,6 +271,17 @@ impl<'s> Txn<'s> {
         self.counted(visit, |visit| self.scanner(prefix, Direction::Ascending).scan(Some(from), visit))
     }
 
+    /// As [`Txn::scan`], for the records before `end`. It does not search beyond them.
+    pub(crate) fn scan_between(
+        &self,
+        prefix: &[u8],
+        paths: std::ops::Range<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let scanner = self.scanner(prefix, Direction::Ascending);
+        self.counted(visit, |visit| scanner.scan_between(paths.start, paths.end, visit))
+    }
+
     /// As [`Store::scan_back`]. `visit` may read.
     pub(crate) fn scan_back(
         &self,

@@ -1,12 +1,35 @@
 //! The progress of the partitions that members copy after a join, a change of the layout or a recovery.
+//!
+//! One partition may hold all keys, so the time left follows from bytes. Each receiver counts its own, and tells the others.
 
-use std::sync::{Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use replica::{PartitionId, View};
+use replica::{Capabilities, Core, NodeId, PartitionId, View};
+use serde::{Deserialize, Serialize};
+
+use crate::node::Node;
+use crate::peer::PeerFrame;
 
 /// The least pause between two lines of progress in the log.
 const LOG_TIME: Duration = Duration::from_secs(2);
+
+/// The bytes that one node has copied, and an estimate of those that it has yet to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedBytes {
+    done: u64,
+    left: u64,
+}
+
+/// A partition that this node copies, or has copied.
+#[derive(Clone, Copy, Default)]
+struct Copy {
+    bytes: u64,
+    /// `None` until its stream has begun.
+    whole_bytes: Option<u64>,
+    is_complete: bool,
+}
 
 /// Counts of partition replicas, since this node saw the first one bootstrapping.
 struct Progress {
@@ -16,28 +39,76 @@ struct Progress {
     left: usize,
     /// Whether an unreachable member has some of those left.
     is_stalled: bool,
+    own_copies: BTreeMap<PartitionId, Copy>,
+    /// The nodes that have partitions left.
+    receivers: BTreeSet<NodeId>,
+    /// `None` if a node of an earlier release takes part, which reports no bytes.
+    reports: Option<BTreeMap<NodeId, CopiedBytes>>,
 }
 
 impl Progress {
+    fn new(now: Instant, left: usize, counts_bytes: bool) -> Self {
+        Self {
+            began: now,
+            logged_at: now,
+            done: 0,
+            left,
+            is_stalled: false,
+            own_copies: BTreeMap::new(),
+            receivers: BTreeSet::new(),
+            reports: counts_bytes.then(BTreeMap::new),
+        }
+    }
+
     fn note(&mut self, left: usize) {
         self.done += self.left.saturating_sub(left);
         self.left = left;
     }
 
-    /// The estimate takes all partitions to have one size.
+    /// Takes the partitions whose streams have not begun to be as large as the complete ones.
+    fn own_bytes(&self) -> CopiedBytes {
+        let mut total = CopiedBytes::default();
+        let mut complete_count = 0;
+        let mut complete_bytes = 0;
+        let mut unknown_count = 0;
+        for copy in self.own_copies.values() {
+            total.done += copy.bytes;
+            if copy.is_complete {
+                complete_count += 1;
+                complete_bytes += copy.bytes;
+            } else if let Some(whole_bytes) = copy.whole_bytes {
+                total.left = total.left.saturating_add(whole_bytes.saturating_sub(copy.bytes));
+            } else {
+                unknown_count += 1;
+            }
+        }
+        total.left = total.left.saturating_add(unknown_count * complete_bytes / complete_count.max(1));
+        total
+    }
+
     fn describe(&self, now: Instant) -> String {
-        let counts = format!("{} of {} copied", self.done, self.done + self.left);
+        let mut text = format!("{} of {} copied", self.done, self.done + self.left);
         if self.is_stalled {
-            return format!("{counts}, waiting for an unreachable member");
+            return format!("{text}, waiting for an unreachable member");
         }
-        if self.done == 0 {
-            return counts;
+        let mut done = self.done as f64;
+        let mut left = self.left as f64;
+        if let Some(reports) = &self.reports {
+            done = reports.values().map(|bytes| bytes.done as f64).sum();
+            let unfinished = reports.iter().filter(|(node, _)| self.receivers.contains(node));
+            left = unfinished.map(|(_, bytes)| bytes.left as f64).sum();
+            if done > 0.0 && left > 0.0 {
+                text += &format!(", {:.0} of about {:.0} MB", done / 1e6, ((done + left) / 1e6).ceil());
+            }
         }
-        let seconds = ((now - self.began).as_secs_f64() * self.left as f64 / self.done as f64).ceil() as u64;
+        if done == 0.0 || left == 0.0 {
+            return text;
+        }
+        let seconds = ((now - self.began).as_secs_f64() * left / done).ceil() as u64;
         if seconds < 120 {
-            format!("{counts}, about {seconds} s left")
+            format!("{text}, about {seconds} s left")
         } else {
-            format!("{counts}, about {} min left", seconds / 60)
+            format!("{text}, about {} min left", seconds / 60)
         }
     }
 }
@@ -46,6 +117,10 @@ impl Progress {
 pub(crate) struct Bootstrap(Mutex<Option<Progress>>);
 
 impl Bootstrap {
+    fn lock(&self) -> MutexGuard<'_, Option<Progress>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn note_view(&self, view: &View) {
         if view.members.are_yet_to_join() {
             return;
@@ -53,29 +128,77 @@ impl Bootstrap {
         let receivers = || PartitionId::all().flat_map(|partition| &view.replicas(partition).filling);
         let left = receivers().count();
         let now = Instant::now();
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.lock();
         if left == 0 {
             if let Some(progress) = current.take().filter(|progress| now - progress.began > LOG_TIME) {
                 tracing::info!("no partition is bootstrapping any more, after {:.0?}", now - progress.began);
             }
             return;
         }
-        let progress = current.get_or_insert(Progress { began: now, logged_at: now, done: 0, left, is_stalled: false });
+        let progress = current.get_or_insert_with(|| Progress::new(now, left, true));
         progress.note(left);
-        progress.is_stalled = receivers().any(|node| !view.alive.contains(node));
-        if now - progress.logged_at > LOG_TIME {
-            progress.logged_at = now;
-            tracing::info!("bootstrapping partition replicas: {}", progress.describe(now));
+        progress.receivers = receivers().copied().collect();
+        progress.is_stalled = progress.receivers.iter().any(|node| !view.alive.contains(node));
+        for (partition, copy) in &mut progress.own_copies {
+            copy.is_complete = !view.replicas(*partition).filling.contains(&view.me);
+        }
+        for partition in PartitionId::all() {
+            if view.replicas(partition).filling.contains(&view.me) {
+                progress.own_copies.entry(partition).or_default();
+            }
+        }
+    }
+
+    /// Records how far a worker has got with its partitions.
+    pub(crate) fn note_copies(&self, core: &Core) {
+        let mut current = self.lock();
+        let Some(progress) = current.as_mut() else { return };
+        for (partition, copy) in &mut progress.own_copies {
+            if let Some((bytes, whole_bytes)) = core.copied_bytes(*partition) {
+                copy.bytes = bytes;
+                copy.whole_bytes = whole_bytes;
+            }
+        }
+    }
+
+    pub(crate) fn note_report(&self, from: NodeId, bytes: CopiedBytes) {
+        if let Some(reports) = self.lock().as_mut().and_then(|progress| progress.reports.as_mut()) {
+            reports.insert(from, bytes);
         }
     }
 
     pub(crate) fn is_under_way(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().is_some_and(|progress| !progress.is_stalled)
+        self.lock().as_ref().is_some_and(|progress| !progress.is_stalled)
     }
 
     /// Describes the cluster's progress, if any partition is bootstrapping.
     pub(crate) fn describe(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|progress| progress.describe(Instant::now()))
+        self.lock().as_ref().map(|progress| progress.describe(Instant::now()))
+    }
+}
+
+impl Node {
+    /// Tells the peers how much this node has copied, and logs the cluster's progress.
+    pub(crate) fn report_bootstrap(&self) {
+        let mut current = self.membership.bootstrap.lock();
+        let Some(progress) = current.as_mut() else { return };
+        if !self.peers.all_have(Capabilities::DEFAULT_SLOT) {
+            progress.reports = None;
+        }
+        if !progress.own_copies.is_empty() {
+            let bytes = progress.own_bytes();
+            if let Some(reports) = &mut progress.reports {
+                reports.insert(self.id, bytes);
+            }
+            for peer in self.peers.having(Capabilities::DEFAULT_SLOT) {
+                self.peers.send(peer, &PeerFrame::Copied(bytes));
+            }
+        }
+        let now = Instant::now();
+        if now - progress.logged_at > LOG_TIME && !progress.is_stalled {
+            progress.logged_at = now;
+            tracing::info!("bootstrapping partition replicas: {}", progress.describe(now));
+        }
     }
 }
 
@@ -84,14 +207,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_left_follows_the_pace_so_far_and_further_joins() {
+    fn time_left_follows_the_partitions_if_a_node_reports_no_bytes() {
         let began = Instant::now();
         let later = began + Duration::from_secs(30);
-        let mut progress = Progress { began, logged_at: began, done: 0, left: 400, is_stalled: false };
+        let mut progress = Progress::new(began, 400, false);
         assert_eq!(progress.describe(later), "0 of 400 copied");
         progress.note(300);
         assert_eq!(progress.describe(later), "100 of 400 copied, about 90 s left");
         progress.note(600);
         assert_eq!(progress.describe(later), "100 of 700 copied, about 3 min left");
+    }
+
+    #[test]
+    fn time_left_follows_the_bytes_when_the_last_partition_has_all_keys() {
+        let began = Instant::now();
+        let later = began + Duration::from_secs(30);
+        let me = NodeId(uuid::Uuid::from_u128(1));
+        let mut progress = Progress::new(began, 1_024, true);
+        progress.note(1);
+        assert_eq!(progress.describe(later), "1023 of 1024 copied");
+
+        progress.own_copies = PartitionId::all().map(|it| (it, Copy { is_complete: true, ..Copy::default() })).collect();
+        let large = Copy { bytes: 10_000_000, whole_bytes: Some(110_000_000), is_complete: false };
+        progress.own_copies.insert(PartitionId::of_slot(0), large);
+        progress.receivers.insert(me);
+        progress.reports = Some([(me, progress.own_bytes())].into());
+        assert_eq!(progress.describe(later), "1023 of 1024 copied, 10 of about 110 MB, about 5 min left");
     }
 }

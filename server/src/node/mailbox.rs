@@ -1,7 +1,7 @@
 //! The messages that other threads send to a worker, and the mapping of partitions to workers.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::{
     Answer, Brief, Context, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation,
@@ -100,6 +100,8 @@ pub enum ToWorker {
     Drain(oneshot::Sender<Vec<(PartitionId, Context)>>),
     /// Write the entries of the feeds with these prefixes from now on.
     Feeds(Vec<Vec<u8>>),
+    /// Another node has been busy for this many more milliseconds.
+    PeerBusy(NodeId, u64),
 }
 
 /// The messages of one frame from another node.
@@ -108,9 +110,30 @@ pub struct FromPeer {
     pub(crate) messages: Vec<Message>,
     /// Returns flow-control credit once all workers have processed the frame.
     pub(crate) credit_guard: Arc<CreditGuard>,
-    /// The time at which it arrived.
-    pub(crate) arrived_at: Instant,
+    pub(crate) arrival: FrameArrival,
+}
+
+/// The arrival of a frame.
+#[derive(Clone, Copy)]
+pub(crate) struct FrameArrival {
+    pub(crate) at: Instant,
     pub(crate) delay: TransitDelay,
+    /// This node's busy time until then, if the sender waits for a busy node.
+    pub(crate) busy_ms: Option<u64>,
+}
+
+impl FrameArrival {
+    /// Returns the time since the frame was sent.
+    pub(crate) fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.at) + self.delay.time
+    }
+
+    /// Returns the part of that time which counts against the timeouts of its requests.
+    pub(crate) fn waited_ms(&self, now: Instant, node: &Node) -> u64 {
+        let allowed_ms = self.busy_ms.map_or(0, |before_ms| node.activity.busy_ms() - before_ms);
+        let queued_ms = now.saturating_duration_since(self.at).as_millis() as u64;
+        queued_ms.saturating_sub(allowed_ms) + self.delay.time.as_millis() as u64
+    }
 }
 
 /// Returns the index of the worker that serves a partition.

@@ -174,6 +174,14 @@ impl Memory {
         self.by_worker.iter().map(|share| share.keys.load(Relaxed)).sum()
     }
 
+    /// Returns the part of the node's keys that a worker holds, from 0 to 1, unless there are none.
+    pub(crate) fn share_of_keys(&self, worker: usize) -> Option<f64> {
+        // After a start, the keys are counted long before their size is known.
+        let weight = |usage: &WorkerUsage| usage.bytes.load(Relaxed).max(RECORD_BYTES * usage.keys.load(Relaxed));
+        let total: u64 = self.by_worker.iter().map(weight).sum();
+        (total > 0).then(|| (weight(&self.by_worker[worker]) as f64 / total as f64).min(1.0))
+    }
+
     pub(crate) fn note_coordinated_keys(&self, worker: usize, keys: u64) {
         self.by_worker[worker].coordinated_keys.store(keys, Relaxed);
     }

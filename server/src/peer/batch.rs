@@ -59,6 +59,13 @@ impl PendingFrames {
         }
     }
 
+    /// Moves the deadlines of the frames that wait for credit.
+    pub(super) fn postpone(&mut self, time: Duration) {
+        for frame in &mut self.for_workers {
+            frame.deadline += time;
+        }
+    }
+
     /// Takes the next frame that may be sent or has timed out, in arrival order as far as credit allows.
     ///
     /// # Errors

@@ -23,6 +23,7 @@ use crate::clients::feed_watches::FeedNews;
 use crate::clients::interests::InterestNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
+use crate::node::bootstrap::CopiedBytes;
 use crate::peer::SILENCE_TIMEOUT;
 use crate::peer::clock::ClockNews;
 use crate::peer::fault::Faults;
@@ -76,6 +77,10 @@ pub enum PeerFrame {
     Query(QueryNews),
     /// The number of keys with conflicts that the sender coordinates. It needs `Capabilities::CONFLICTS`.
     Conflicts(u64),
+    /// The sender has been busy for this many more milliseconds. It needs `Capabilities::BUSY_NOTICES`.
+    Busy(u64),
+    /// How far the sender has got with the partitions that it copies. It needs `Capabilities::DEFAULT_SLOT`.
+    Copied(CopiedBytes),
 }
 
 /// The most messages in one frame.

@@ -91,6 +91,8 @@ struct State {
     is_remote: AtomicBool,
     /// Whether the connection needs no heartbeats while it is idle.
     may_be_quiet: AtomicBool,
+    /// The time for which the peer was busy since the deadlines were last moved.
+    busy_ms: AtomicU64,
 }
 
 impl State {
@@ -129,6 +131,10 @@ impl LaneSender {
 
     pub(super) fn take_use(&self) -> bool {
         self.state.is_in_use.swap(false, Ordering::Relaxed)
+    }
+
+    pub(super) fn allow_busy_time(&self, busy_ms: u64) {
+        self.state.busy_ms.fetch_add(busy_ms, Ordering::Relaxed);
     }
 
     pub(super) fn classify(&self, is_remote: bool, may_be_quiet: bool) {
@@ -257,9 +263,13 @@ impl LaneQueue {
                     if taken == 0 {
                         return Ok(());
                     }
-                    self.pending.add(turn.drain(..));
                 }
             }
+            // The frames that are added next have not waited for that time.
+            if self.state.busy_ms.load(Ordering::Relaxed) > 0 {
+                self.pending.postpone(Duration::from_millis(self.state.busy_ms.swap(0, Ordering::Relaxed)));
+            }
+            self.pending.add(turn.drain(..));
             ready_at = loop {
                 let bytes = match self.next_frame(&mut window, counters) {
                     Ok(bytes) => bytes,

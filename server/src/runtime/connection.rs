@@ -246,7 +246,16 @@ impl Connection {
     /// Waits until the replies of directly executed commands may be sent. After the timeout they become errors.
     async fn wait_for_flush(&mut self) {
         let limit = Duration::from_millis(self.node.config.timeout_ms.get());
-        if timeout(limit, self.direct.flushed()).await.is_err() {
+        let is_flushed = loop {
+            let busy_ms = self.node.activity.busy_ms();
+            let is_flushed = timeout(limit, self.direct.flushed()).await.is_ok();
+            // A busy worker hears of the flush late, which is no fault of the disk.
+            let was_busy = self.node.activity.busy_ms() > busy_ms && self.node.disk.current_wait() < limit;
+            if is_flushed || !was_busy {
+                break is_flushed;
+            }
+        };
+        if !is_flushed {
             let errors = self.held_replies.drain(..).map(|held| {
                 // A write is applied already, and may still reach the disk.
                 let may_take_effect = held.has_written;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replica::{Message, NodeId, Objection};
+use replica::{Capabilities, Message, NodeId, Objection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, SemaphorePermit};
@@ -20,7 +20,7 @@ use tokio_io_timeout::TimeoutReader;
 use crate::net::tls::Duplex;
 use crate::node::Node;
 use crate::node::faults::apply_faults;
-use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
+use crate::node::mailbox::{FrameArrival, FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
 use crate::peer::credit::{Credit, charge};
 use crate::peer::frame::{
@@ -29,7 +29,6 @@ use crate::peer::frame::{
 use crate::peer::handshake::{FORMAT, Hello, MAGIC, Reply, Versions, Welcome, incompatibility};
 use crate::peer::lane::Lane;
 use crate::peer::sequence::Sequence;
-use crate::peer::transit::TransitDelay;
 use crate::peer::{
     CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
 };
@@ -43,6 +42,8 @@ const REACH_TIME: Duration = Duration::from_secs(1);
 /// The limit on pending handshakes; one more evicts the oldest. A real node sends its handshake at once, so hundreds of
 /// idle connections cannot keep it out.
 const MAX_PENDING_HANDSHAKES: usize = 256;
+/// A busy node sends a notice in each round of its pings, so a true one names far less.
+const MAX_BUSY_NOTICE_MS: u64 = 1_000;
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Accepts connections from other nodes.
@@ -259,7 +260,9 @@ async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -
                 // Large frames are slow on a slow link, and the sender does not give up on a node for that.
                 delay.may_have_timed_out &= hello.lane == Lane::Requests;
                 if !is_split {
-                    deliver(node, from, messages, credit_guard, delay);
+                    let busy_ms = hello.capabilities.has(Capabilities::BUSY_NOTICES).then(|| node.activity.busy_ms());
+                    let arrival = FrameArrival { at: std::time::Instant::now(), delay, busy_ms };
+                    deliver(node, from, messages, credit_guard, arrival);
                 }
             }
             // These pass through a netsplit, so they do not count as contact.
@@ -319,6 +322,14 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         PeerFrame::Clock(news) => node.handle_clock_news(from, &news),
         PeerFrame::Interests(news) => node.handle_interest_news(from, news),
         PeerFrame::Conflicts(keys) => node.conflicts.set(from, keys),
+        PeerFrame::Busy(busy_ms) => {
+            let busy_ms = busy_ms.min(MAX_BUSY_NOTICE_MS);
+            node.peers.allow_busy_time(from, busy_ms);
+            for worker in 0..node.workers() {
+                node.send_to_worker(worker, ToWorker::PeerBusy(from, busy_ms));
+            }
+        }
+        PeerFrame::Copied(bytes) => node.membership.bootstrap.note_report(from, bytes),
         PeerFrame::Query(news) => node.handle_query_news(from, news),
         PeerFrame::Usage(news) => node.handle_usage_news(from, news),
         PeerFrame::Feed(news) => node.handle_feed_news(from, news),
@@ -391,11 +402,10 @@ fn describe_objection(objection: Objection, hello: &Hello) -> String {
 }
 
 /// Delivers a frame's messages to the workers that serve their partitions.
-fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: CreditGuard, delay: TransitDelay) {
+fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: CreditGuard, arrival: FrameArrival) {
     let credit_guard = Arc::new(credit_guard);
-    let arrived_at = std::time::Instant::now();
     let send = |worker: usize, messages: Vec<Message>| {
-        let frame = FromPeer { from, messages, credit_guard: Arc::clone(&credit_guard), arrived_at, delay };
+        let frame = FromPeer { from, messages, credit_guard: Arc::clone(&credit_guard), arrival };
         node.send_to_worker(worker, ToWorker::Peer(frame));
     };
     if node.workers() == 1 {

@@ -6,9 +6,11 @@
 //! At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
+mod busy;
 mod cross_slot;
 pub(crate) mod event_loop;
 pub mod gather;
+mod ids;
 pub(crate) mod in_flight;
 mod jobs;
 mod peers;
@@ -32,18 +34,18 @@ use crate::command::procedures::Commands;
 use crate::error::Error;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::node::mailbox::{ToWorker, worker_of};
+use crate::node::mailbox::{FrameArrival, ToWorker, worker_of};
 use crate::node::shards::{AbortOnPanic, Shard, Shards};
 use crate::peer::CreditGuard;
-use crate::peer::transit::TransitDelay;
 use crate::request::call::{CrossSlot, names_of};
 use crate::request::direct::{Direct, WorkerContext};
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
-use crate::runtime::worker::settings::{cache_bytes, settings};
-use crate::runtime::worker::shorts::{CONNECTION_MASK, Shorts, connection_bits, waiting_worker};
+use crate::runtime::worker::settings::{Share, cache_bytes, settings};
+use crate::runtime::worker::ids::{CONNECTION_MASK, counted_id, waiting_worker};
+use crate::runtime::worker::shorts::Shorts;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
@@ -69,8 +71,8 @@ impl Waiter {
 enum Deferred {
     Local(Request, Waiter, Option<u64>),
     Short(RequestId, Box<Request>),
-    /// Forwarded by another node: the message, and since when it waits.
-    Forwarded(NodeId, Box<Message>, Instant, TransitDelay),
+    /// Forwarded by another node.
+    Forwarded(NodeId, Box<Message>, FrameArrival),
 }
 
 /// The state of one worker.
@@ -101,7 +103,11 @@ pub struct Worker {
     /// The due time of the pending timer for the core.
     timer_due_ms: Option<u64>,
     throttle: Throttle,
+    /// Its part of the node's limits, as of the last tick.
+    share: Share,
     ticks: u64,
+    /// The part of the node's busy time that the core knows of.
+    reported_busy_ms: u64,
     /// The bytes that wait for the disk, as of the last event.
     backlog_bytes: usize,
     /// The stand-in bytes last reported.
@@ -143,16 +149,17 @@ impl Worker {
         let wake =
             move || weak.upgrade().into_iter().for_each(|it| it.send_to_worker(index, ToWorker::Event(Event::Due)));
         let mut disk = node.disk.for_core(index, Arc::new(wake));
-        let share = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
+        let share = Share::of_worker(&node, index);
+        let partitions = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
-        let core = Core::new(actor, settings(&node), share, &disk.store);
+        let core = Core::new(actor, settings(&node, share), partitions, &disk.store);
         let core = core.and_then(|mut core| core.use_server_features(&disk.store).map(|()| core));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
         let mut core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
         core.use_capabilities(node.peers.common_capabilities());
         core.set_connection_mask(CONNECTION_MASK);
         core.set_feeds(&node.feeds.known.borrow().prefixes());
-        disk.limit_memory(&mut core, cache_bytes(&node));
+        disk.limit_memory(&mut core, cache_bytes(&node, share));
         shards.set(index, Shard { core, disk, is_stopped: false });
         let throttle = Throttle::new(&node.latencies);
         let shared = Rc::new(WorkerContext::new(&node, shards.clone()));
@@ -178,7 +185,9 @@ impl Worker {
             deferred: VecDeque::new(),
             timer_due_ms: None,
             throttle,
+            share,
             ticks: 0,
+            reported_busy_ms: 0,
             stand_in_bytes: 0,
             waiting_bytes: 0,
         })
@@ -216,6 +225,7 @@ impl Worker {
     ) -> Option<R> {
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
+        self.report_busy_time();
         let mut shard = self.shards.lock(self.index);
         if skips(&shard) {
             return None;
@@ -238,6 +248,7 @@ impl Worker {
         for event in waiting {
             let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
             for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
+                self.report_busy_time_to(&mut shard);
                 let Shard { core, disk, .. } = &mut *shard;
                 core.handle(self.now_at(Instant::now()), event, &disk.store, &mut self.actions);
                 self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, writer);
@@ -316,7 +327,7 @@ impl Worker {
     }
 
     fn is_backlog_full(&self) -> bool {
-        self.backlog_bytes as u64 > self.node.config.backlog_bytes.get() / self.node.workers() as u64
+        self.backlog_bytes as u64 > self.share.of(self.node.config.backlog_bytes.get())
     }
 
     /// Returns the disk backlog if writes are refused for it. A node that has stepped aside forwards them instead.
@@ -342,8 +353,8 @@ impl Worker {
             match next {
                 Deferred::Local(request, waiter, client) => self.start(request, waiter, client),
                 Deferred::Short(id, request) => self.start_short(id, request, Instant::now()),
-                Deferred::Forwarded(from, message, arrived_at, delay) => {
-                    self.handle_request(from, *message, Instant::now(), arrived_at, delay);
+                Deferred::Forwarded(from, message, arrival) => {
+                    self.handle_request(from, *message, Instant::now(), arrival);
                 }
             }
         }
@@ -360,7 +371,7 @@ impl Worker {
 
     fn start(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
         self.next_id += 1;
-        let id = RequestId(self.next_id | client.map_or(0, connection_bits));
+        let id = counted_id(self.next_id, client, &request);
         let over_budget = waiter.budget().and_then(Budget::refusal);
         let may_pass_job = matches!(&waiter, Waiter::Connection(gather, _) if gather.may_pass_job);
         self.waiters.insert(id, waiter);

@@ -1,17 +1,21 @@
-//! The network tasks on a node's first worker: peer links, joining, and the client listeners.
+//! The network thread: peer links, liveness, joining, and the client listeners.
+//!
+//! It executes no command, so a node answers its peers however long a command takes.
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
 use replica::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -21,6 +25,7 @@ use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
 use crate::node::mailbox::ToWorker;
 use crate::node::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions};
+use crate::node::shards::AbortOnPanic;
 use crate::os::file_limit;
 use crate::runtime::seeds::{self, Found};
 use crate::runtime::{dial, discover, listen};
@@ -43,7 +48,7 @@ enum Listener {
     Unix(tokio::net::UnixListener),
 }
 
-/// The sockets and addresses that the first worker takes over.
+/// The sockets and addresses that the network thread takes over.
 pub(crate) struct Network {
     /// The listeners for clients, each with whether it takes TLS.
     pub(crate) clients: Vec<(TcpListener, bool)>,
@@ -54,7 +59,31 @@ pub(crate) struct Network {
     pub(crate) moved_from: Option<SocketAddr>,
 }
 
-pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<(), Error> {
+/// Starts the thread, and returns once the node has found its cluster.
+pub(crate) fn start_thread(node: &Arc<Node>, network: Network) -> Result<(), Error> {
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
+    let (started, start) = mpsc::channel();
+    let own = Arc::clone(node);
+    let body = move || {
+        let _abort_on_panic = AbortOnPanic;
+        // The tasks that are left at the end are dropped within the runtime.
+        let _runtime = runtime.enter();
+        LocalSet::new().block_on(&runtime, async {
+            let result = start_tasks(&own, network).await;
+            let has_started = result.is_ok();
+            // The receiver waits for this.
+            let _ = started.send(result);
+            if has_started {
+                // As a task of its own, the stop is not polled for each frame.
+                let _ = tokio::task::spawn_local(own.threads.stopped()).await;
+            }
+        });
+    };
+    node.threads.spawn(std::thread::Builder::new().name("network".to_owned()), body)?;
+    start.recv().unwrap_or(Ok(()))
+}
+
+async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
     let Network { clients, unix, peers, link_requests, moved_from } = network;
     let tcp = |(listener, uses_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Listener::Tcp(it, uses_tls));
     let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Listener::Unix));
@@ -63,7 +92,7 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
     tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
-    tasks::start_on_worker(node);
+    tasks::start_on_network(node);
     tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
     if node.options.join.is_some() {
         join(node).await?;

@@ -19,6 +19,7 @@ use crate::http;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::slots::Slots;
 use crate::net::tls::Certificates;
+use crate::node::activity::Activity;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
@@ -30,7 +31,7 @@ use crate::peer::Peers;
 use crate::runtime::connection;
 use crate::runtime::worker::event_loop;
 use crate::serve::membership::{self, Restored};
-use crate::serve::network::{Network, start_network};
+use crate::serve::network::{self, Network};
 use crate::serve::recovery::{self, Opened};
 use crate::serve::sockets::{Addresses, Sockets};
 use crate::serve::{redis_data, tasks};
@@ -122,7 +123,9 @@ impl Node {
         tasks::start_threads(&node, opened.needs_bootstrap)?;
         let Sockets { clients, unix, peers, http, addresses } = sockets;
         let ready = http::start(&node, http)?;
-        start_threads(&node, receivers, Network { clients, unix, peers, link_requests, moved_from })?;
+        // The workers come first: a node that answers its peers gets their requests.
+        start_workers(&node, receivers)?;
+        network::start_thread(&node, Network { clients, unix, peers, link_requests, moved_from })?;
         load.map_or(Ok(()), |load| load.run(&node))?;
         node.is_loading.store(false, Ordering::Relaxed);
         // HTTP answers only once the workers run. There is no receiver if it is off.
@@ -147,6 +150,7 @@ impl Node {
             started: Instant::now(),
             stop: Default::default(),
             drain: Default::default(),
+            activity: Activity::new(inboxes.len()),
             tasks: Default::default(),
             threads: Default::default(),
             clock: Default::default(),
@@ -275,9 +279,8 @@ fn start_disk(
     Disk::start_with(Arc::clone(&opened.records), opened.log.clone(), space, durability, on_progress)
 }
 
-fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {
+fn start_workers(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>) -> Result<(), Error> {
     let (started, starts) = mpsc::channel();
-    let mut network = Some(network);
     let workers = receivers.len();
     let shards = Shards::new(workers);
     for (index, inbox) in receivers.into_iter().enumerate() {
@@ -285,7 +288,6 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
         let node = Arc::clone(node);
         let shards = shards.clone();
         let started = started.clone();
-        let network = network.take();
         let thread = std::thread::Builder::new().name(format!("worker-{index}")).stack_size(STACK_BYTES);
         let body = move || {
             let _abort_on_panic = AbortOnPanic;
@@ -297,10 +299,8 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
             let _runtime = runtime.enter();
             let stopped = node.threads.stopped();
             LocalSet::new().block_on(&runtime, async {
-                if let Some(network) = network
-                    && let Err(error) = start_network(&node, network).await
-                {
-                    return drop(started.send(Err(error)));
+                if index == 0 {
+                    tasks::start_on_worker(&node);
                 }
                 let ready = started.clone();
                 let running = event_loop::run(index, node, shards, inbox, connection::accept_any, move || {

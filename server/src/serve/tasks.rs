@@ -66,13 +66,18 @@ impl Task {
     }
 }
 
-/// Starts the tasks that never block, on the current runtime.
-pub(super) fn start_on_worker(node: &Arc<Node>) {
+/// Starts the tasks that keep the other nodes informed, on the network thread.
+pub(super) fn start_on_network(node: &Arc<Node>) {
     spawn_local(cluster::send_heartbeats(Task::new("heartbeat", node)));
     spawn_local(pings::run(Task::new("pings", node)));
     spawn_local(cluster::announce_partitions(Task::new("announce-partitions", node)));
+    spawn_local(cluster::report_bootstrap(Task::new("bootstrap", node)));
     spawn_local(cluster::compare_clocks(Task::new("clocks", node)));
     spawn_local(cluster::announce_interests(Task::new("interests", node)));
+}
+
+/// Starts the other tasks that never block, on the first worker.
+pub(super) fn start_on_worker(node: &Arc<Node>) {
     spawn_local(renames::run(Task::new("renames", node)));
     spawn_local(storage::evict(Task::new("eviction", node)));
     spawn_local(cluster::renew_rooms(Task::new("devices", node)));

@@ -125,6 +125,15 @@ impl Handovers {
         }
     }
 
+    /// Makes the claims wait longer for a busy owner. It grants only after its command, which must not get a rival.
+    pub(super) fn allow_busy_time(&mut self, busy_ms: u64, now_ms: u64, is_delayed: impl Fn(PartitionId) -> bool) {
+        for (route, claim) in &mut self.claims {
+            if is_delayed(route.partition) {
+                claim.began_ms = claim.began_ms.max((claim.began_ms + busy_ms).min(now_ms));
+            }
+        }
+    }
+
     /// Lets the grants of one partition lapse.
     pub(in crate::core) fn lapse_in(&mut self, partition: PartitionId) {
         for is_in_zone in [false, true] {

@@ -195,15 +195,20 @@ impl Partition {
             let from = last
                 .map_or(Ok(prefix.clone()), |path| record::key_in(path).map(|key| record::after_cells(self.id, key)))?;
             let mut next = None;
-            txn.scan(&prefix, &from, &mut |path, _| {
+            let mut take_first = |path: &[u8], _: &[u8]| {
                 next = Some(record::key_in(path).map(<[u8]>::to_vec));
                 ControlFlow::Break(())
-            })?;
+            };
+            // Without an end, each string key would search all of the partition for the next collection.
+            match upto {
+                Some(upto) => {
+                    let end = record::cells(self.id, record::key_in(upto)?);
+                    txn.scan_between(&prefix, &from[..]..&end[..], &mut take_first)?;
+                }
+                None => txn.scan(&prefix, &from, &mut take_first)?,
+            }
             let Some(key) = next.transpose()? else { return Ok(()) };
             let path = record::key_record(self.id, &key);
-            if upto.is_some_and(|upto| path.as_slice() >= upto) {
-                return Ok(());
-            }
             report.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
             self.scrub_path(txn, (path, None), report)?;
         }

@@ -72,7 +72,7 @@ impl<'b> Path<'b> {
     }
 
     #[inline]
-    pub(super) fn compare(self, other: &[u8]) -> Ordering {
+    pub(in crate::store) fn compare(self, other: &[u8]) -> Ordering {
         if self.stem.is_empty() {
             return self.suffix.cmp(other);
         }

@@ -203,8 +203,12 @@ pub(in crate::command) fn call_across(
     })
 }
 
-/// Extends the default timeout of a step's requests by the time that a script may run.
+/// Extends the default timeout of a step's requests by the time that a script may run, for coordinators of earlier
+/// releases. The others say when they are busy.
 pub(in crate::command) fn with_script_timeout(step: Step, node: &Node) -> Step {
+    if node.peers.all_have(replica::Capabilities::BUSY_NOTICES) {
+        return step;
+    }
     let mut step = step.expanded();
     if let Step::Ask(requests, _) = &mut step {
         let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();

@@ -85,6 +85,7 @@ pub(crate) fn execute_script(
     keys: Option<&mut Keys<'_, '_>>,
     node: &Arc<Node>,
 ) -> Result<Reply, Failure> {
+    node.activity.note_progress();
     let mut commands = Commands::new(script, words.0.first().copied(), keys, node);
     let outcome = with_interpreter(|interpreter| {
         let result = interpreter.run(script, words, &mut commands);

@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
 use crate::node::shards::{Shard, Shards};
 use crate::node::slot_moves::DRAIN_POLL_TIME;
-use crate::runtime::worker::settings::{cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
+use crate::runtime::worker::settings::{Share, cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
 
@@ -49,6 +49,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
         prepare();
     }
     let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node, shards)?)), Rc::default());
+    worker.0.borrow().node.activity.register_worker(index);
     ready();
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -159,6 +160,9 @@ impl WorkerRef {
             ToWorker::AwaitSuccessors(done) => drop(tokio::task::spawn_local(self.clone().await_successors(done))),
             ToWorker::Drain(done) => drop(tokio::task::spawn_local(self.clone().drain(done))),
             ToWorker::Feeds(prefixes) => worker.shards.lock(worker.index).core.set_feeds(&prefixes),
+            ToWorker::PeerBusy(node, busy_ms) => {
+                worker.allow_busy_time(&mut worker.shards.clone().lock(worker.index), node, busy_ms);
+            }
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
     }
@@ -277,24 +281,31 @@ impl WorkerRef {
             worker.node.storage.live_bytes.set(worker.index, core.live_bytes());
             worker.node.memory.note_coordinated_keys(worker.index, core.coordinated_keys());
             worker.node.conflicts.set_candidates(worker.index, core.partitions_with_conflict_candidates().collect());
+            worker.node.membership.bootstrap.note_copies(core);
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
             let max_bytes_per_s = config.stream_bytes_per_s.get();
             worker.throttle.adjust(&worker.node.latencies, core.take_streamed(), limit, max_bytes_per_s);
         }
-        let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
+        worker.share = Share::of_worker(&worker.node, worker.index);
+        let share = worker.share;
+        let stream_bytes_per_s = share.of(worker.throttle.bytes_per_s());
         {
             let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
-            core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
-            core.set_waiting_limit(waiting_limit_bytes(&worker.node));
+            core.set(Settings { stream_bytes_per_s, ..settings(&worker.node, share) });
+            core.set_waiting_limit(waiting_limit_bytes(&worker.node, share));
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
-            disk.limit_memory(core, cache_bytes(&worker.node));
+            disk.limit_memory(core, cache_bytes(&worker.node, share));
             disk.are_partitions_moving = worker.node.membership.bootstrap.is_under_way();
         }
         worker.update_capabilities();
         worker.handle(Event::Tick);
         let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;
+        worker.node.activity.note_progress();
+        if !core.has_long_work() {
+            worker.node.activity.note_free(worker.index, Instant::now());
+        }
         worker.node.memory.note(worker.index, core.usage());
         worker.node.memory.note_keys(worker.index, core.live_keys());
         worker.node.storage.losses.set_sole_writes(worker.index, core.sole_writes());

@@ -44,6 +44,7 @@ impl Worker {
         let _abort_on_panic = AbortOnPanic;
         let shards = self.shards.clone();
         let mut shard = shards.lock(self.index);
+        self.report_busy_time_to(&mut shard);
         let Shard { core, disk, .. } = &mut *shard;
         // The job's log may be long, and is then not copied.
         disk.end_frame(core);

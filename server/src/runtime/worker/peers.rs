@@ -6,7 +6,7 @@ use std::time::Instant;
 use replica::{Answer, Bundle, Capabilities, Event, Failure, Message, Namespace, NodeId, Operation, Request};
 
 use crate::command::spec::effects;
-use crate::node::mailbox::FromPeer;
+use crate::node::mailbox::{FrameArrival, FromPeer};
 use crate::peer::PeerFrame;
 use crate::peer::transit::TransitDelay;
 use crate::request::call::names_of;
@@ -84,15 +84,15 @@ impl Worker {
     }
 
     pub(super) fn handle_frame(&mut self, frame: FromPeer) {
-        let FromPeer { from, messages, credit_guard, arrived_at, delay } = frame;
+        let FromPeer { from, messages, credit_guard, arrival } = frame;
         let mut at = Instant::now();
         if messages.iter().any(|it| matches!(it, Message::Bundle(_)) || (it.is_request() && !it.can_wait())) {
-            self.throttle.note_frame(at.saturating_duration_since(arrived_at) + delay.time);
+            self.throttle.note_frame(arrival.age(at));
         }
         for message in messages {
             match message {
-                Message::Bundle(bundle) => self.handle_bundle(from, &bundle, &mut at, arrived_at, delay),
-                message => self.handle_message(from, message, &mut at, arrived_at, delay),
+                Message::Bundle(bundle) => self.handle_bundle(from, &bundle, &mut at, arrival),
+                message => self.handle_message(from, message, &mut at, arrival),
             }
         }
         // Also for deferred requests: the replies that free memory here use the same credit.
@@ -105,15 +105,14 @@ impl Worker {
         from: NodeId,
         message: Message,
         at: &mut Instant,
-        arrived_at: Instant,
-        delay: TransitDelay,
+        arrival: FrameArrival,
     ) {
         if !message.is_request() {
             self.handle_at(self.now_at(*at), Event::Peer(from, message), None);
         } else if self.must_defer() {
-            self.deferred.push_back(Deferred::Forwarded(from, Box::new(message), arrived_at, delay));
+            self.deferred.push_back(Deferred::Forwarded(from, Box::new(message), arrival));
         } else {
-            self.handle_request(from, message, *at, arrived_at, delay);
+            self.handle_request(from, message, *at, arrival);
             // It may have taken long.
             *at = Instant::now();
         }
@@ -125,15 +124,14 @@ impl Worker {
         from: NodeId,
         bundle: &Bundle,
         at: &mut Instant,
-        arrived_at: Instant,
-        delay: TransitDelay,
+        arrival: FrameArrival,
     ) {
         let node = Arc::clone(&self.node);
         let mut items = bundle.items();
         loop {
             let admits_reads = !self.must_defer();
             let admits_writes =
-                !delay.may_have_timed_out && self.excess_backlog().is_none() && node.out_of_memory().is_none();
+                !arrival.delay.may_have_timed_out && self.excess_backlog().is_none() && node.out_of_memory().is_none();
             let tracks_access = node.tracks_access();
             let mut admits = |partition, stored: &[u8], is_write: bool| {
                 let key = Namespace::split(stored).1;
@@ -145,26 +143,25 @@ impl Worker {
                 }
                 is_admitted
             };
-            let waited_ms = (at.saturating_duration_since(arrived_at) + delay.time).as_millis() as u64;
+            let waited_ms = arrival.waited_ms(*at, &node);
             let received =
                 self.in_turn(self.now_at(*at), None, |turn| turn.receive(from, &mut items, waited_ms, &mut admits));
             let Some(message) = received.flatten() else { return };
-            self.handle_message(from, message, at, arrived_at, delay);
+            self.handle_message(from, message, at, arrival);
         }
     }
 
-    /// Handles a peer's request, which has been on this node `since` then.
+    /// Handles a peer's request.
     pub(super) fn handle_request(
         &mut self,
         from: NodeId,
         message: Message,
         at: Instant,
-        since: Instant,
-        delay: TransitDelay,
+        arrival: FrameArrival,
     ) {
         // The caller may have given up by now.
-        match message.after((at.saturating_duration_since(since) + delay.time).as_millis() as u64) {
-            Some(message) if self.refuse_forwarded(from, &message, delay) => {}
+        match message.after(arrival.waited_ms(at, &self.node)) {
+            Some(message) if self.refuse_forwarded(from, &message, arrival.delay) => {}
             Some(message) => self.handle_at(self.now_at(at), Event::Peer(from, message), None),
             None => self.node.peers.counters.dropped_late.add(1),
         }

@@ -1,7 +1,9 @@
 //! Derives the replica core's settings from the node's configuration.
 
-use replica::{RetryPolicy, Settings};
+use replica::{PartitionId, RetryPolicy, Settings};
 
+use crate::keyspace::slots::rules::ONLY_SLOT;
+use crate::node::mailbox::worker_of;
 use crate::node::{Node, budget};
 use crate::os::memory::{available_bytes, set_frugal};
 use crate::storage::disk::Durability;
@@ -15,15 +17,43 @@ const MIN_CACHE_BYTES: usize = 1024 * 1024;
 /// The pace of the first scrub if the keys have a limit, or the disk is nearly full: until it ends, their size is not known.
 const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 
+/// A worker's part of a limit or a rate of the node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share(f64);
+
+impl Share {
+    /// The part that the workers divide equally, whatever they hold. One with few keys must still be able to take more.
+    const EQUAL_PART: f64 = 0.25;
+
+    /// Spread keys load all workers alike. Gathered ones are on one worker, which gets most of each limit.
+    pub(super) fn of_worker(node: &Node, worker: usize) -> Self {
+        let equal = 1.0 / node.workers() as f64;
+        if node.slots.are_one() && !node.slots.is_in_transit() {
+            let has_keys = worker == worker_of(PartitionId::of_slot(ONLY_SLOT), node.workers());
+            return Self(if has_keys { 1.0 } else { Self::EQUAL_PART * equal });
+        }
+        match node.memory.share_of_keys(worker) {
+            Some(held) if node.slots.if_ruled().is_some() => {
+                Self(Self::EQUAL_PART * equal + (1.0 - Self::EQUAL_PART) * held)
+            }
+            _ => Self(equal),
+        }
+    }
+
+    pub(super) fn of(self, total: u64) -> u64 {
+        (total as f64 * self.0) as u64
+    }
+}
+
 /// Returns the limit of one worker's table. The default is a quarter of the machine's memory, and at most a part of
 /// `maxmemory` that leaves room for checkpoints and the engine's cache.
-pub(super) fn cache_bytes(node: &Node) -> usize {
+pub(super) fn cache_bytes(node: &Node, share: Share) -> usize {
     let total_bytes = match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
         (0, 0) => available_bytes() / 4,
         (0, limit) => (available_bytes() / 4).min(limit / 3),
         (bytes, _) => bytes,
     };
-    (total_bytes as usize / node.workers()).max(MIN_CACHE_BYTES)
+    (share.of(total_bytes) as usize).max(MIN_CACHE_BYTES)
 }
 
 /// Makes the engine's cache and the allocator follow `maxmemory`.
@@ -34,36 +64,38 @@ pub(super) fn limit_process_memory(node: &Node) {
 }
 
 /// Returns one worker's share of `waiting-max-bytes`.
-pub(super) fn waiting_limit_bytes(node: &Node) -> u64 {
+pub(super) fn waiting_limit_bytes(node: &Node, share: Share) -> u64 {
     let total_bytes = match node.config.waiting_max_bytes.get() {
         0 if node.options.is_in_memory() => 256 << 20,
         0 => 4 << 30,
         bytes => bytes,
     };
-    total_bytes / node.workers() as u64
+    share.of(total_bytes)
 }
 
-pub(super) fn settings(node: &Node) -> Settings {
+pub(super) fn settings(node: &Node, share: Share) -> Settings {
     let durability = match node.options.durability {
         _ if node.options.promises_no_disk() => replica::Durability::Volatile,
         Durability::Always => replica::Durability::Flushed,
         Durability::Interval | Durability::None => replica::Durability::Applied,
     };
     let needs_size = node.has_data_limit() || node.disk.space.level().is_low();
+    // Each worker adds this much to the node's pace.
+    let scrub_bytes_per_s = match needs_size && node.storage.live_bytes.total().is_none() {
+        true => FIRST_SCRUB_BYTES_PER_S,
+        false => Settings::default().scrub_bytes_per_s,
+    };
     Settings {
         durability,
         timeout_ms: node.config.timeout_ms.get(),
         repeats_writes: retry_policy(node.config.retry_writes.get()),
-        stand_in_bytes: node.config.stand_in_bytes.get() / node.workers() as u64,
-        log_bytes: node.config.log_max_bytes.get() / node.workers() as u64,
+        stand_in_bytes: share.of(node.config.stand_in_bytes.get()),
+        log_bytes: share.of(node.config.log_max_bytes.get()),
         request_bytes: budget::limit(node),
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         job_records: Some(JOB_RECORDS),
-        scrub_bytes_per_s: match needs_size && node.storage.live_bytes.total().is_none() {
-            true => FIRST_SCRUB_BYTES_PER_S,
-            false => Settings::default().scrub_bytes_per_s,
-        },
+        scrub_bytes_per_s: share.of(scrub_bytes_per_s * node.workers() as u64),
         ..Settings::default()
     }
 }

@@ -17,34 +17,9 @@ use crate::node::mailbox::{ToWorker, worker_of};
 use crate::request::call::names_of;
 use crate::request::short::Short;
 use crate::resp::Reply;
+use crate::runtime::worker::ids::{short_id, waiting_worker};
 use crate::runtime::worker::in_flight::InFlight;
 use crate::runtime::worker::{Deferred, Worker, WorkerRef};
-
-/// Marks an id, whose next bits are the connection and the worker, and whose low half is the index in its slab.
-const SHORT_BIT: u64 = 1 << 63;
-/// The bits of any id that tell the core its connection. Connections that share them share an order, which costs only time.
-pub(super) const CONNECTION_MASK: u64 = 0xff << 55;
-
-/// Returns those bits for a client. Requests without a connection have none.
-#[inline]
-pub(super) fn connection_bits(client: u64) -> u64 {
-    (client % 0xff + 1) << CONNECTION_MASK.trailing_zeros()
-}
-
-/// Returns the worker whose connection waits for a request, if that is a short one.
-#[inline]
-pub(super) fn waiting_worker(id: RequestId) -> Option<usize> {
-    if id.0 & SHORT_BIT == 0 {
-        return None;
-    }
-    Some(((id.0 & !SHORT_BIT & !CONNECTION_MASK) >> 32) as usize)
-}
-
-/// Returns the id of the request that waits at this index of a worker's slab.
-#[inline]
-fn short_id(client: u64, worker: usize, index: u32) -> RequestId {
-    RequestId(SHORT_BIT | connection_bits(client) | (worker as u64) << 32 | u64::from(index))
-}
 
 /// A command that waits for the result of its request.
 struct Waiting {

@@ -83,6 +83,17 @@ fn record_lost_partitions(bootstrapped: impl Iterator<Item = PartitionId>, node:
     Ok(())
 }
 
+/// Reports the progress of the partitions that are being copied.
+pub(super) async fn report_bootstrap(task: Task) {
+    let mut ticks = every(Duration::from_secs(1));
+    loop {
+        ticks.tick().await;
+        task.start_round();
+        task.node.report_bootstrap();
+        task.finish_round(None);
+    }
+}
+
 /// Compares the node's clock with those of its peers.
 pub(super) async fn compare_clocks(task: Task) {
     let mut ticks = every(Duration::from_secs(1));

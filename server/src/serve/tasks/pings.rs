@@ -1,4 +1,4 @@
-//! The task that pings the peers, and declares this node's condition to them.
+//! The task that pings the peers, declares this node's condition to them, and tells them when it is busy.
 
 use std::time::{Duration, Instant};
 
@@ -6,11 +6,15 @@ use replica::{Condition, PING_MS};
 
 use super::{Task, every};
 use crate::node::Node;
+use crate::node::activity::{ActivityWatch, Load};
+use crate::peer::PeerFrame;
 
 /// A disk is slow if one write or sync takes this long, or its backlog is over the limit for this long.
 const SLOW_TIME: Duration = Duration::from_secs(1);
 /// It counts as slow for this much longer, so that coordinators do not change with each sync.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
+/// Beside the time that it may run, a script may take as long to be compiled, and this long to be committed.
+const COMMIT_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct DiskWatch {
@@ -32,14 +36,49 @@ impl DiskWatch {
     }
 }
 
+/// Reports what the workers do.
+struct LoadWatch {
+    activity: ActivityWatch,
+    stuck_at: Option<Instant>,
+}
+
+impl LoadWatch {
+    /// Tells the peers if the node is busy. Returns whether it is stuck, or has just been.
+    fn report(&mut self, node: &Node) -> bool {
+        let now = Instant::now();
+        let was_stuck = self.stuck_at.is_some_and(|at| now - at < RECOVERY_TIME);
+        let command_limit = 2 * Duration::from_millis(node.config.script_ms.get()) + COMMIT_TIME;
+        match self.activity.round(&node.activity, now, command_limit) {
+            Load::Free => {}
+            Load::Busy(busy_ms) => {
+                for peer in node.view().alive.iter().filter(|peer| **peer != node.id) {
+                    node.peers.send(*peer, &PeerFrame::Busy(busy_ms));
+                }
+            }
+            // On a single node, workers wait for each other's commands, and no other node could take over.
+            Load::Stuck(_) if node.view().alive.len() < 2 => {}
+            Load::Stuck(worker) => {
+                if !was_stuck {
+                    tracing::warn!("worker {worker} is stuck: this node steps aside, as for a slow disk");
+                }
+                self.stuck_at = Some(now);
+                return true;
+            }
+        }
+        was_stuck
+    }
+}
+
 pub(super) async fn run(task: Task) {
     let node = &task.node;
     let mut ticks = every(Duration::from_millis(PING_MS));
     let mut disk = DiskWatch::default();
+    let mut load = LoadWatch { activity: ActivityWatch::new(&node.activity, Instant::now()), stuck_at: None };
     loop {
         ticks.tick().await;
         task.start_round();
-        let mut condition = disk.is_slow(node).then_some(Condition::SlowDisk);
+        let is_stuck = load.report(node);
+        let mut condition = (disk.is_slow(node) || is_stuck).then_some(Condition::SlowDisk);
         if node.disk.space.level().is_full {
             condition = Some(Condition::FullDisk);
         }

@@ -1,6 +1,7 @@
 //! The deadlines of the requests that wait in pipelines.
 
-use crate::core::coordinate::pipeline::{Pipeline, Unstarted};
+use crate::core::coordinate::busy::BusyTime;
+use crate::core::coordinate::pipeline::{Pipeline, Pipelines, Unstarted};
 use crate::core::{Core, Origin, TurnState};
 use crate::id::PartitionId;
 use crate::layout::View;
@@ -8,6 +9,29 @@ use crate::operation::Failure;
 
 /// A request waits for a change of coordinator for at most this many timeouts.
 const MAX_TIMEOUTS: u64 = 3;
+
+impl Pipelines {
+    /// Moves the deadlines in the partitions that a busy node has delayed.
+    pub(in crate::core::coordinate) fn allow_busy_time(
+        &mut self,
+        busy: &BusyTime<'_>,
+        is_delayed: impl Fn(PartitionId) -> bool,
+    ) {
+        if self.is_empty() {
+            return;
+        }
+        for partition in PartitionId::all() {
+            for pipeline in self.of_mut(partition) {
+                if pipeline.destination != Some(busy.node) && !is_delayed(partition) {
+                    continue;
+                }
+                for waiting in &mut pipeline.unstarted {
+                    busy.extend(waiting.caller.origin(), waiting.arrived_ms, &mut waiting.deadline_ms);
+                }
+            }
+        }
+    }
+}
 
 impl Core {
     /// Fails the requests that have timed out, and lets the others try again. Each tick and each new view does this.

@@ -216,6 +216,7 @@ impl Core {
             let write_back = WriteBack {
                 origin,
                 ticket: Ticket::NOBODY,
+                began_ms: turn.now.mono_ms,
                 deadline_ms,
                 required_quorum,
                 result,

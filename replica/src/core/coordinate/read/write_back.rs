@@ -14,9 +14,10 @@ use crate::store::Txn;
 /// A read that has been executed.
 #[derive(Debug)]
 pub(in crate::core) struct WriteBack {
-    pub(super) origin: Origin,
+    pub(in crate::core::coordinate) origin: Origin,
     pub(super) ticket: Ticket,
-    pub(super) deadline_ms: u64,
+    pub(in crate::core::coordinate) began_ms: u64,
+    pub(in crate::core::coordinate) deadline_ms: u64,
     pub(super) required_quorum: QuorumCounts,
     pub(super) result: Found,
     /// The events that the result may show. A node that reports them has the result.
@@ -41,6 +42,7 @@ impl Core {
         let write_back = WriteBack {
             origin: task.origin,
             ticket,
+            began_ms: turn.now.mono_ms,
             deadline_ms: turn.now.mono_ms.saturating_add(task.timeout_ms),
             required_quorum: task.required_quorum,
             result,

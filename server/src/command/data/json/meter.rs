@@ -25,6 +25,7 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn new(started_at: Instant, node: &Node) -> Self {
+        node.activity.note_progress();
         let time_limit = Duration::from_millis(node.config.script_ms.get());
         Self { started_at, time_limit, used_bytes: Cell::new(0), limit_bytes: budget::limit(node) }
     }
