@@ -267,11 +267,15 @@ pub struct ServeOptions {
     /// coordinate and form the quorums, and other zones receive writes asynchronously.
     #[arg(long, default_value = "cluster", ignore_case = true, value_parser = zones::locality())]
     pub locality: Locality,
-    /// Keep all keys in one slot, like a standalone Redis. Scripts, transactions and moves between keys can then use
-    /// any keys, but one core of each owner does all the work. The first node of a cluster sets this at its first start;
-    /// DOT.SLOTS changes it later.
+    /// Keep all keys in one slot, also when the cluster has more nodes than replicas. One core of each owner then does all
+    /// the work. The first node of a cluster sets this at its first start; DOT.SLOTS changes it later.
     #[arg(long)]
     pub one_slot: bool,
+    /// Keep the keys spread over all slots, to use all cores or to grow soon. By default a cluster has them in one slot,
+    /// with the order and atomicity of one Redis, until it has more nodes than replicas. The first node of a cluster sets
+    /// this before a second one joins; DOT.SLOTS changes it later.
+    #[arg(long, conflicts_with = "one_slot")]
+    pub spread_keys: bool,
     /// With --join: merge the keys that this node stored while standalone into the cluster, key by key, as after a
     /// netsplit.
     #[arg(long, requires = "join")]

@@ -7,6 +7,7 @@ mod clock;
 pub(crate) mod conditions;
 pub(crate) mod conflicts;
 pub(crate) mod cross_slot;
+pub(crate) mod default_slot;
 pub mod drain;
 pub(crate) mod failover;
 pub mod faults;

@@ -4,12 +4,16 @@
 //! the most loaded of 24 nodes a sixth more than its share. The committing node is the *claimant*, as in riak_core. It
 //! is not elected and need not be unique: two claimants leave sibling layouts, as two operators do, and both derive the
 //! same plan from those.
+//!
+//! A node that joins while an owner is unreachable may be its successor. It gets no partitions until that owner returns or is
+//! replaced, so a replacement moves each replica once, and never counts as growth.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
+use crate::layout::detours::Detour;
 use crate::layout::{Layout, PartitionSet, equal_shares};
 use crate::placement::Role;
 
@@ -42,6 +46,33 @@ impl Cluster {
             && 2 * self.view.alive.len() > self.members.current().count()
     }
 
+    /// Returns the members that an automatic layout gives partitions to: all but one newcomer for each unreachable owner.
+    pub(super) fn automatic_owners(&self) -> BTreeSet<NodeId> {
+        let members = &self.members;
+        let has_layout = members.layouts.iter().len() > 0;
+        let roles = members.decided();
+        let mut owners = BTreeSet::new();
+        let mut newcomers = Vec::new();
+        for (node, member) in members.current() {
+            // Without a layout every member has a role.
+            let is_owner = if has_layout { roles.contains_key(node) } else { member.filled != PartitionSet::none() };
+            if is_owner {
+                owners.insert(*node);
+            } else {
+                newcomers.push(*node);
+            }
+        }
+        let is_reachable = |node: &&NodeId| {
+            self.view.alive.contains(node) || matches!(self.view.detours.get(node), Some(Detour::Through(..)))
+        };
+        let unreachable = owners.len() - owners.iter().filter(is_reachable).count();
+        // Those that complete the number of replicas take nothing from any other node.
+        let missing_replicas = usize::from(members.replicas).saturating_sub(owners.len());
+        let admitted = newcomers.len().saturating_sub(unreachable).max(missing_replicas);
+        owners.extend(newcomers.into_iter().take(admitted));
+        owners
+    }
+
     fn is_layout_due(&self) -> bool {
         let members = &self.members;
         let current: BTreeSet<NodeId> = members.current().map(|(node, _)| *node).collect();
@@ -63,7 +94,7 @@ impl Cluster {
         let should_replace = |sibling: &Layout| sibling != first || self.view.alive == current;
         current_roles != roles
             || first.replicas != replicas
-            || first.roles.len() != current.len()
+            || first.roles.len() != roles.len()
             || layouts.any(should_replace)
     }
 }
@@ -189,6 +220,28 @@ mod tests {
         assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 2));
         net.netsplit(|_, _| false);
         assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 1));
+    }
+
+    #[test]
+    fn node_that_joins_while_an_owner_is_down_owns_nothing_until_that_returns() {
+        for count in [3, 5] {
+            let mut net = TestNetwork::of(count);
+            let before = net.members(0).targets();
+            net.netsplit(|one, _| one == 2);
+            net.join(count, 0);
+            assert_eq!(net.members(0).targets(), before, "it may be the successor");
+            net.netsplit(|_, _| false);
+            assert!(net.owned_by(count.into()) >= 3 * u32::from(PARTITIONS) / u32::from(count + 1));
+        }
+    }
+
+    #[test]
+    fn second_node_that_joins_while_one_owner_is_down_is_growth() {
+        let mut net = TestNetwork::of(3);
+        net.netsplit(|one, _| one == 2);
+        net.join(3, 0);
+        net.join(4, 0);
+        assert_eq!(net.members(0).decided().len(), 4);
     }
 
     #[test]

@@ -58,12 +58,13 @@ impl Cluster {
     pub(super) fn automatic_roles(&self) -> (BTreeMap<NodeId, Role>, u8) {
         let zone = |node: &NodeId| self.zones.get(node).map_or(DEFAULT_ZONE, |zone| zone);
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
-        self.members.current().for_each(|(node, _)| *sizes.entry(zone(node)).or_default() += 1);
+        let owners = self.automatic_owners();
+        owners.iter().for_each(|node| *sizes.entry(zone(node)).or_default() += 1);
         let replicas = self.replicas_per_zone().map_or(self.members.replicas(), |per_zone| {
             let all: usize = sizes.values().map(|size| usize::from(per_zone).min(*size)).sum();
             all.min(MAX_REPLICAS.into()) as u8
         });
         let role = |node: &NodeId| Role { zone: zone(node).to_owned(), ..Role::default() };
-        (self.members.current().map(|(node, _)| (*node, role(node))).collect(), replicas)
+        (owners.iter().map(|node| (*node, role(node))).collect(), replicas)
     }
 }

@@ -6,9 +6,11 @@ pub(crate) mod policy;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use crdt::Hlc;
-use replica::{CellId, Dot, View};
+use crdt::reading::Sibling;
+use replica::{Actor, Cell, CellId, Dot, Entry, Keys};
 
+use crate::node::Node;
+use crate::node::slot_moves::writers::Writers;
 use crate::resp::Reply;
 
 /// The kind of a conflict between values at one place.
@@ -27,9 +29,18 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn of(dot: &Dot, at: Hlc, view: &View) -> Self {
-        Self { node: view.name(dot.actor.node), at_ms: at.millis() as i64 }
+    pub(super) fn of(dot: &Dot, entry: &Entry, writers: &Writers) -> Self {
+        Self { node: writers.name(dot, entry), at_ms: entry.at.millis() as i64 }
     }
+
+    pub(super) fn of_sibling(sibling: &Sibling<'_, Actor>, cell: &Cell, writers: &Writers) -> Self {
+        Self::of(sibling.dot, cell.get(sibling.dot).expect("a sibling is an entry of its cell"), writers)
+    }
+}
+
+/// Returns the writers of a key that a call uses.
+pub(super) fn writers_of(key: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Writers {
+    node.writers_of(&keys.namespace().unwrap_or_default().stored(key))
 }
 
 pub(super) struct Conflict {

@@ -6,7 +6,7 @@ use crate::command::spec::Command;
 use crate::command::spec::KeySpec;
 use crate::command::spec::flags::Flags;
 use crate::keyspace::slots::Footprint;
-use crate::keyspace::slots::rules::KeySet;
+use crate::keyspace::slots::rules::{KeySet, Rules};
 use crate::node::Node;
 use crate::node::cross_slot::Need;
 use crate::request::arguments::Arguments;
@@ -84,23 +84,43 @@ pub(crate) fn unnamed_keys(
     database: Namespace,
     node: &Node,
 ) -> Option<KeySet> {
+    unnamed_keys_if(command, database, || reads_other_slots(arguments, database, node))
+}
+
+/// As [`unnamed_keys`], under the rules that hold once the cluster has grown.
+#[inline]
+pub(crate) fn lasting_unnamed_keys(
+    command: &Command,
+    arguments: &Arguments<'_>,
+    database: Namespace,
+    node: &Node,
+) -> Option<KeySet> {
+    unnamed_keys_if(command, database, || leaves_slot(arguments, database, node.slots.known().lasting_rules()))
+}
+
+#[inline]
+fn unnamed_keys_if(command: &Command, database: Namespace, sort_leaves_slot: impl FnOnce() -> bool) -> Option<KeySet> {
     if command.has(Flags::ALL_KEYS) {
         return Some(if command.name == "FLUSHALL" { KeySet::All } else { KeySet::Database(database) });
     }
-    (command.name.starts_with("SORT") && reads_other_slots(arguments, database, node))
-        .then_some(KeySet::Database(database))
+    (command.name.starts_with("SORT") && sort_leaves_slot()).then_some(KeySet::Database(database))
 }
 
-/// Returns whether a `SORT` may read keys outside its own slot. A hash tag before the `*` fixes a pattern's slot.
+/// Returns whether a command is a `SORT` that may read keys outside its own slot.
 pub(crate) fn reads_other_slots(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> bool {
+    let is_sort = arguments.is(0, "SORT") || arguments.is(0, "SORT_RO");
+    is_sort && leaves_slot(arguments, database, node.slots.known().rules())
+}
+
+/// Returns whether a pattern of `SORT` matches keys of other slots. A hash tag before the `*` fixes a pattern's slot.
+fn leaves_slot(arguments: &Arguments<'_>, database: Namespace, rules: &Rules) -> bool {
     let is_elsewhere = |pattern: &[u8]| {
         let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return false };
         let open = pattern[..star].iter().position(|byte| *byte == b'{');
         let has_tag = open.is_some_and(|open| pattern[open + 1..star].iter().position(|byte| *byte == b'}') > Some(0));
-        !has_tag || !node.slots.are_together_in(database, [arguments.get(1), pattern])
+        !has_tag || !rules.share_slot([(database, arguments.get(1)), (database, pattern)])
     };
     let indexes =
         (2..arguments.len().saturating_sub(1)).filter(|at| arguments.is(*at, "BY") || arguments.is(*at, "GET"));
-    let is_sort = arguments.is(0, "SORT") || arguments.is(0, "SORT_RO");
-    is_sort && !node.slots.are_one_in(database) && indexes.map(|at| arguments.get(at + 1)).any(is_elsewhere)
+    rules.gathering(&KeySet::Database(database)).is_none() && indexes.map(|at| arguments.get(at + 1)).any(is_elsewhere)
 }

@@ -17,7 +17,7 @@ use crate::command::data::json;
 use crate::command::direct;
 use crate::command::limits::check_name;
 use crate::command::procedures::transact;
-use crate::command::reach::unnamed_keys;
+use crate::command::reach::{lasting_unnamed_keys, unnamed_keys};
 use crate::command::requests::{
     Fallback, OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout, with_term,
 };
@@ -27,7 +27,7 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
 use crate::command::spec::{
-    ALL_KEYS, ANYWHERE, Command, Handler, IN_TURN, KeySpec, NO_KEYS, keyless_error, on_connection,
+    ALL_KEYS, ANYWHERE, Command, Handler, IN_TURN, KeySpec, NO_KEYS, ONE_KEY, keyless_error, on_connection,
 };
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -300,11 +300,18 @@ fn send(
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    if is_cross_slot_call && is_multi_slot && (policy == GATHER || has_move || has_script || !watched.is_empty()) {
-        need.iter().for_each(|set| node.note_need(&session.user, set.clone()));
-        node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
-    } else if is_cross_slot_call && !are_together {
-        node.note_cross_slot(&keys);
+    if node.records_needs() {
+        let lasting = used_keys_if_spread(&commands, resolved, session.database, node);
+        // Any other works slot by slot. One that only reads is not worth keeping its keys on one core.
+        let cannot_split = lasting.has_move || has_script || !watched.is_empty() || policy == REFUSE;
+        if cannot_split {
+            lasting.need.into_iter().for_each(|set| node.note_need(&session.user, set));
+        }
+        if cannot_split || (policy == GATHER && resolved.iter().any(|command| command.has(Flags::WRITE))) {
+            node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
+        } else if !are_together {
+            node.note_cross_slot(&keys);
+        }
     }
     let work =
         |keys: &mut Keys<'_, '_>| transact((&watched, &commands), resolved, session.restricted_user(), keys, node);
@@ -394,8 +401,8 @@ fn used_keys(
         used.need.extend(unnamed_keys(command, &arguments, database, node).filter(|_| !node.slots.are_one()));
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();
-        let is_one_call = matches!(command.handler, Handler::OnCoordinator(_)) || command.keys == KeySpec::Scripted;
-        used.has_move |= is_one_call && keys.len() > 1 && !node.slots.are_together_in(database, keys.iter().copied());
+        used.has_move |=
+            is_one_call(command) && keys.len() > 1 && !node.slots.are_together_in(database, keys.iter().copied());
         for name in keys.into_iter().map(|key| database.stored(key)) {
             if used.names.last().is_none_or(|last| **last != *name) {
                 used.names.push(name.into_owned());
@@ -403,6 +410,31 @@ fn used_keys(
         }
     }
     used
+}
+
+/// As [`used_keys`] without the names, under the rules that hold once the cluster has grown.
+fn used_keys_if_spread(
+    commands: &[Vec<ByteString>],
+    resolved: &[&Command],
+    mut database: Namespace,
+    node: &Node,
+) -> Used {
+    let mut used = Used::default();
+    for (words, command) in commands.iter().zip(resolved) {
+        let arguments = Arguments::kept(words);
+        database = selected_database(command, &arguments, node).unwrap_or(database);
+        used.need.extend(lasting_unnamed_keys(command, &arguments, database, node));
+        if is_one_call(command) && command.keys != ONE_KEY {
+            let keys = command.keys_in(&arguments).unwrap_or_default();
+            used.has_move |= !node.slots.known().lasting_rules().share_slot(keys.iter().map(|key| (database, *key)));
+        }
+    }
+    used
+}
+
+/// Returns whether a command runs only if its keys are in one slot.
+fn is_one_call(command: &Command) -> bool {
+    matches!(command.handler, Handler::OnCoordinator(_)) || command.keys == KeySpec::Scripted
 }
 
 fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 9] = [
     ),
     (
         "Redis compatibility",
-        "one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel-master notify- \
+        "spread-keys one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel-master notify- \
          hll-earlier-hash close-on-noquorum",
     ),
     ("Cluster", "replicas replicas-per-zone zone locality placement bring-keys alone stream-"),

@@ -81,11 +81,11 @@ macro_rules! with_table {
                 /// The maximum size, in bytes, of the writes from other nodes that wait here for earlier ones; 0 for
                 /// 4 GiB, or 256 MiB with --in-memory. Beyond it, a copy that is catching up is not read until it has.
                 waiting_max_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
-                /// 1: a script, move or transaction whose keys are in several slots first gathers them in one,
-                /// if every node holds every key or the first node has served it alone. 0: it fails with CROSSSLOT,
-                /// or is split if it is a transaction without WATCH.
+                /// 1: keys change their slots by themselves, as the cluster grows. Where they are spread, a script, move
+                /// or transaction first gathers its own, if every node holds every key or it has worked before. 0: it fails
+                /// with CROSSSLOT, or is split if it is a transaction without WATCH.
                 auto_slots: Switch, "0|1", 1, 0..=1;
-                /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
+                /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command, or when a second node joins.
                 auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
                 /// 1: as in Redis Cluster, this node has its own notify-keyspace-events, only its subscribers hear of the
                 /// writes that it coordinates, and PUBSUB counts only them. 0: the cluster acts as one server.

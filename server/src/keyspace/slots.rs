@@ -3,8 +3,10 @@
 //!
 //! `protocol` describes how the rules change.
 
+pub(crate) mod default_slot;
 mod known;
 pub(crate) mod legacy;
+pub(crate) mod move_times;
 pub(crate) mod protocol;
 pub(crate) mod rules;
 pub(crate) mod two_phase;
@@ -15,6 +17,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use replica::{Capabilities, Decisions, Namespace, Operation, PARTITIONS, PartitionId, Request};
 
+use default_slot::Policy;
 pub(crate) use known::{Footprint, Known};
 use legacy::BucketSlot;
 use protocol::Roster;
@@ -25,6 +28,14 @@ const ONE_SLOT_BIT: Capabilities = Capabilities(1 << 48);
 
 /// The handshake bit that announces other rules.
 const RULES_BIT: Capabilities = Capabilities(1 << 49);
+
+/// The handshake bit that announces the policy of the default slot.
+const DEFAULT_POLICY_BIT: Capabilities = Capabilities(1 << 50);
+
+/// Returns whether the cluster of a node with these capabilities has changed its slots by itself, or will.
+pub(crate) fn peer_has_default_policy(theirs: Capabilities) -> bool {
+    theirs.has(DEFAULT_POLICY_BIT)
+}
 
 /// Returns whether the cluster of a node with these capabilities has one-slot buckets, or has moved keys.
 pub(crate) fn peer_has_rules(theirs: Capabilities) -> bool {
@@ -40,6 +51,7 @@ pub(crate) fn peer_is_one_slot(theirs: Capabilities) -> bool {
 #[derive(Debug)]
 pub struct Slots {
     is_one_slot: AtomicBool,
+    has_default_slot: AtomicBool,
     /// Whether requests must be checked: a key may be in another slot than its sender thinks, or be closed.
     has_rules: AtomicBool,
     /// Whether commands must be checked for keys that are held or in transit.
@@ -51,7 +63,13 @@ impl Slots {
     pub(crate) fn new(is_one_slot: bool) -> Self {
         let mut known = Known::default();
         known.base.gathered.extend(is_one_slot.then_some((KeySet::All, Origin::Operator)));
-        Self { is_one_slot: is_one_slot.into(), has_rules: false.into(), is_moving: false.into(), known: known.into() }
+        Self {
+            is_one_slot: is_one_slot.into(),
+            has_default_slot: false.into(),
+            has_rules: false.into(),
+            is_moving: false.into(),
+            known: known.into(),
+        }
     }
 
     #[inline]
@@ -68,6 +86,7 @@ impl Slots {
             known.state.committed.is_some() || known.two_phase.unswept().is_some() || !known.held.is_empty();
         self.has_rules.store(has_buckets || has_moves, Ordering::SeqCst);
         self.is_one_slot.store(known.rules().gathering(&KeySet::All).is_some(), Ordering::SeqCst);
+        self.has_default_slot.store(known.has_default_slot(), Ordering::SeqCst);
         self.is_moving.store(known.is_moving(), Ordering::SeqCst);
     }
 
@@ -82,6 +101,16 @@ impl Slots {
     #[inline]
     pub fn are_one(&self) -> bool {
         self.is_one_slot.load(Ordering::Acquire)
+    }
+
+    /// Returns whether all keys are in one slot only until the cluster grows.
+    #[inline]
+    pub(crate) fn has_default_slot(&self) -> bool {
+        self.has_default_slot.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        self.known().policy
     }
 
     /// Returns whether all keys of a database are in one slot.
@@ -113,7 +142,8 @@ impl Slots {
     pub(crate) fn capabilities(&self) -> Capabilities {
         let bit = if self.are_one() { ONE_SLOT_BIT.0 } else { 0 };
         let rules = if self.has_rules.load(Ordering::Relaxed) { RULES_BIT.0 } else { 0 };
-        Capabilities(Capabilities::OURS.0 | bit | rules)
+        let policy = if self.policy() == Policy::Default { DEFAULT_POLICY_BIT.0 } else { 0 };
+        Capabilities(Capabilities::OURS.0 | bit | rules | policy)
     }
 
     /// Returns why a node with these capabilities cannot be a peer.
@@ -204,6 +234,9 @@ impl Slots {
     where
         K: Iterator<Item = &'r [u8]>,
     {
+        if self.is_default_home(request.partition) {
+            return false;
+        }
         let is_write = matches!(request.operation, Operation::Write(_));
         self.has_rules.load(Ordering::Acquire)
             && names_of(request).any(|name| self.refuses_key(request.partition, name, is_write))
@@ -212,10 +245,19 @@ impl Slots {
     /// As [`Slots::refuses`], for the key with this stored name.
     #[inline]
     pub(crate) fn refuses_key(&self, partition: PartitionId, name: &[u8], is_write: bool) -> bool {
+        if self.is_default_home(partition) {
+            return false;
+        }
         self.if_ruled().is_some_and(|known| {
             let is_in_bucket = |prefix: &Vec<u8>| Namespace::split(name).1.starts_with(prefix);
             known.rules().partition(name) != partition || (is_write && known.closed_buckets.iter().any(is_in_bucket))
         })
+    }
+
+    /// Returns whether every key belongs in this partition by default, so that none needs to be checked.
+    #[inline]
+    pub(crate) fn is_default_home(&self, partition: PartitionId) -> bool {
+        partition == PartitionId::of_slot(ONLY_SLOT) && self.has_default_slot()
     }
 
     /// Returns the number of partitions that can hold keys. They are numbered from 0.

@@ -50,7 +50,8 @@ pub(crate) struct Activity {
 impl Activity {
     pub(crate) fn new(workers: usize) -> Self {
         let now = Instant::now();
-        let worker = |_| WorkerActivity { free_at: Mutex::new(now), progress: AtomicU64::new(0), probe: OnceLock::new() };
+        let worker =
+            |_| WorkerActivity { free_at: Mutex::new(now), progress: AtomicU64::new(0), probe: OnceLock::new() };
         Self { workers: (0..workers).map(worker).collect(), busy_ms: AtomicU64::new(0), awake: Mutex::new(now..now) }
     }
 

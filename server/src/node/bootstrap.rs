@@ -227,7 +227,8 @@ mod tests {
         progress.note(1);
         assert_eq!(progress.describe(later), "1023 of 1024 copied");
 
-        progress.own_copies = PartitionId::all().map(|it| (it, Copy { is_complete: true, ..Copy::default() })).collect();
+        progress.own_copies =
+            PartitionId::all().map(|it| (it, Copy { is_complete: true, ..Copy::default() })).collect();
         let large = Copy { bytes: 10_000_000, whole_bytes: Some(110_000_000), is_complete: false };
         progress.own_copies.insert(PartitionId::of_slot(0), large);
         progress.receivers.insert(me);

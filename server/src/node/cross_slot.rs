@@ -1,4 +1,5 @@
-//! Remembers the keys that a single node has used across slots, so that it can gather them when it becomes a cluster.
+//! Remembers the keys that commands have used together on a single node or in the default slot, so that they stay together
+//! when the other keys are spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
@@ -7,9 +8,11 @@ use replica::{Capabilities, Decisions, Namespace};
 
 use crate::acl::User;
 use crate::cold;
+use crate::keyspace::slots::default_slot::Policy;
 use crate::keyspace::slots::protocol::encode;
 use crate::keyspace::slots::rules::{KeySet, MAX_AUTOMATIC_PREFIXES, prefix_of};
 use crate::node::Node;
+use crate::node::default_slot::all_owners_hold_all_keys;
 
 /// The names of the lists in the cluster metadata, where they survive a restart.
 const PREFIXES: &[u8] = b"cross-slot-prefixes";
@@ -44,7 +47,7 @@ impl CrossSlotUse {
         self.recorded.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns what the first node needed while it was alone.
+    /// Returns what commands have needed while they could use any keys.
     pub(crate) fn recorded_need(&self) -> Need {
         self.recorded().need.clone()
     }
@@ -71,6 +74,12 @@ impl Node {
         self.is_standalone() && !self.slots.are_one()
     }
 
+    /// Returns whether a call can use any keys now, but not once the cluster has grown.
+    #[inline]
+    pub(crate) fn records_needs(&self) -> bool {
+        self.slots.has_default_slot() || self.spans_slots()
+    }
+
     /// Returns what puts the keys with these stored names into one slot.
     pub(crate) fn need_of(&self, names: &[Vec<u8>]) -> Need {
         let keys = names.iter().map(|name| Namespace::split(name));
@@ -79,8 +88,7 @@ impl Node {
 
     /// Returns why these keys are not gathered automatically, whatever their size.
     pub(crate) fn objection_to(&self, need: &Need) -> Option<&'static str> {
-        let view = self.view();
-        let has_all_keys = view.members.current().count() <= view.members.replicas().into();
+        let has_all_keys = all_owners_hold_all_keys(&self.view().members);
         let recorded = self.cross_slot.recorded();
         // A database that was recorded for its many prefixes stands for them.
         let stands_for = |recorded: &KeySet, set| recorded.includes(set) || matches!(recorded, KeySet::Database(_));
@@ -130,39 +138,69 @@ impl Node {
         self.record(PREFIXES, Some(&list));
     }
 
-    /// Records that a command has used these keys of several slots, and needs them in one slot in a cluster.
+    /// Returns what must be added to the record to keep these keys together. It is empty if they share a slot anyway.
+    pub(crate) fn unrecorded_need<'k>(&self, keys: impl Iterator<Item = (Namespace, &'k [u8])> + Clone) -> Need {
+        let mut need = Need::new();
+        let recorded = self.cross_slot.recorded();
+        let known = self.slots.known();
+        let rules = known.lasting_rules();
+        let is_recorded = |(database, key): &(Namespace, &[u8])| {
+            recorded.need.iter().any(|set| set.contains(*database, rules.hashed(key)))
+        };
+        // The usual case comes first, because it needs no hash.
+        if keys.clone().all(|key| is_recorded(&key)) || rules.share_slot(keys.clone()) {
+            return need;
+        }
+        for (database, key) in keys.filter(|key| !is_recorded(key)) {
+            let hashed = rules.hashed(key);
+            let is_gathered = rules.gathered.keys().chain(&need).any(|set| set.contains(database, hashed));
+            // The empty key is in the common slot, and its prefix would stand for all keys.
+            if !is_gathered && !hashed.is_empty() {
+                let is_full = recorded.need.len() + need.len() >= MAX_AUTOMATIC_PREFIXES;
+                need.insert(if is_full {
+                    KeySet::Database(database)
+                } else {
+                    KeySet::Prefix(prefix_of(hashed).into())
+                });
+            }
+        }
+        need
+    }
+
+    /// Records that a command needs these keys in one slot, if they would not be once the cluster has grown.
     pub(crate) fn note_needed_keys<'k>(
         self: &Arc<Self>,
         user: &User,
-        keys: impl Iterator<Item = (Namespace, &'k [u8])>,
+        keys: impl Iterator<Item = (Namespace, &'k [u8])> + Clone,
     ) {
-        let unrecorded: Vec<_> = {
-            let (recorded, known) = (self.cross_slot.recorded(), self.slots.known());
-            let is_recorded = |database, hashed| recorded.need.iter().any(|set| set.contains(database, hashed));
-            keys.filter(|(database, key)| !is_recorded(*database, known.rules().hashed(key))).collect()
-        };
-        for (database, key) in unrecorded {
-            let is_full = self.cross_slot.recorded().need.len() >= MAX_AUTOMATIC_PREFIXES;
-            let set =
-                self.slots.set_for(database, key).map(|set| if is_full { KeySet::Database(database) } else { set });
-            set.into_iter().for_each(|set| self.note_need(user, set));
+        for set in self.unrecorded_need(keys) {
+            self.note_need(user, set);
         }
     }
 
     pub(crate) fn note_need(self: &Arc<Self>, user: &User, set: KeySet) {
-        if may_move(user, &set) && !self.cross_slot.recorded().need.iter().any(|recorded| recorded.includes(&set)) {
-            // Under the lock, so that no other worker's addition is lost. If the metadata is full, this one is.
-            self.with_cluster(|cluster, _, out| {
-                let mut need = self.cross_slot.recorded_need();
-                need.insert(set);
-                let _ = cluster.decide(NEEDS, Some(&encode(&need)), out);
-            });
+        // With the default slot the record moves no key. It only keeps some where they are.
+        let is_permitted = self.slots.policy() == Policy::Default || may_move(user, &set);
+        if is_permitted && !self.cross_slot.recorded().need.iter().any(|recorded| recorded.includes(&set)) {
+            self.edit_need(|need| need.extend([set]));
         }
     }
 
-    /// Forgets what the first node needed, once that is gathered.
+    /// Forgets what commands have needed, once that is gathered.
     pub(crate) fn forget_need(self: &Arc<Self>) {
         self.record(NEEDS, None);
+    }
+
+    pub(crate) fn edit_need(self: &Arc<Self>, edit: impl FnOnce(&mut Need)) {
+        // Under the lock, so that no other worker's addition is lost. If the metadata is full, this one is.
+        self.with_cluster(|cluster, _, out| {
+            let before = self.cross_slot.recorded_need();
+            let mut need = before.clone();
+            edit(&mut need);
+            if need != before {
+                let _ = cluster.decide(NEEDS, Some(&encode(&need)), out);
+            }
+        });
     }
 
     fn record(self: &Arc<Self>, name: &[u8], value: Option<&[u8]>) {

@@ -101,9 +101,14 @@ pub(crate) async fn wait_for_decisions(node: &Node) {
         if node.now_ms() >= logged_ms + METADATA_WAIT_MS && node.view().members.current().count() < 2 {
             logged_ms = node.now_ms();
             tracing::warn!(
-                "clients wait: this node has not yet heard from the cluster that it is joining; the members may be unreachable at their advertised addresses (--peer-advertise)"
+                "clients wait: this node has not yet heard from the cluster that it is joining; a single node may be gathering its keys, or the members may be unreachable at their advertised addresses (--peer-advertise)"
             );
         }
+    }
+    if node.options.spread_keys && node.slots.are_one() {
+        tracing::warn!(
+            "--spread-keys is ignored: the keys of this cluster are in one slot; DOT.SLOTS SPREAD ALL moves them"
+        );
     }
     if node.options.one_slot && !node.slots.are_one() {
         tracing::warn!(

@@ -2,8 +2,10 @@
 
 mod arrivals;
 mod strays;
+pub(crate) mod writers;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -43,6 +45,8 @@ pub(crate) struct SlotMoves {
     pub(crate) proposer: tokio::sync::Mutex<Option<(Rules, u64, Instant)>>,
     pub(crate) arrivals: Arrivals,
     pub(crate) strays: Strays,
+    /// Whether a second node waits for this one to gather its keys.
+    pub(super) has_joiner: AtomicBool,
     /// This node's work under the rules with this ballot.
     progress: Mutex<(Option<Ballot>, Progress)>,
 }

@@ -271,6 +271,11 @@ async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -
                 continue;
             }
             Received::Other(_) if is_split => {}
+            Received::Other(frame) if permit.is_some() => {
+                // Its gossip makes it a member.
+                node.prepare_for_joiner(hello.capabilities).await;
+                handle_frame(node, from, frame)?;
+            }
             Received::Other(frame) => handle_frame(node, from, frame)?,
         }
         if is_noted {

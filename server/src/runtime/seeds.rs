@@ -199,12 +199,15 @@ impl Round {
 }
 
 async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -> Result<(), Error> {
+    // Such a cluster brings home the keys that turn up in other slots than its own.
+    let takes_any_slots = slots::peer_has_default_policy(other.capabilities);
+    let has_rules = node.membership.join.had_slot_rules || slots::peer_has_rules(other.capabilities);
     match node.membership.join.brought_keys_in_one_slot {
-        Some(are_one) if are_one != slots::peer_is_one_slot(other.capabilities) => {
+        Some(are_one) if !takes_any_slots && are_one != slots::peer_is_one_slot(other.capabilities) => {
             Err(Error::OtherSlots { address, are_one })
         }
         Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-        Some(_) if node.membership.join.had_slot_rules || slots::peer_has_rules(other.capabilities) => {
+        Some(_) if !takes_any_slots && has_rules => {
             let why = "this node or the cluster has ONESLOT buckets or has moved keys between slots, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
             Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
         }

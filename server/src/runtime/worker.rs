@@ -43,8 +43,8 @@ use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
-use crate::runtime::worker::settings::{Share, cache_bytes, settings};
 use crate::runtime::worker::ids::{CONNECTION_MASK, counted_id, waiting_worker};
+use crate::runtime::worker::settings::{Share, cache_bytes, settings};
 use crate::runtime::worker::shorts::Shorts;
 
 /// The maximum number of messages that one turn takes from the inbox.
@@ -150,7 +150,8 @@ impl Worker {
             move || weak.upgrade().into_iter().for_each(|it| it.send_to_worker(index, ToWorker::Event(Event::Due)));
         let mut disk = node.disk.for_core(index, Arc::new(wake));
         let share = Share::of_worker(&node, index);
-        let partitions = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
+        let partitions =
+            (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
         let core = Core::new(actor, settings(&node, share), partitions, &disk.store);
         let core = core.and_then(|mut core| core.use_server_features(&disk.store).map(|()| core));

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::config::{Placement, ServeOptions};
 use crate::error::Error;
+use crate::keyspace::slots::default_slot::{self, Policy};
 use crate::keyspace::slots::legacy::{self, BucketSlot};
 use crate::keyspace::slots::protocol;
 use crate::keyspace::token;
@@ -68,6 +69,7 @@ pub(super) fn join_of(options: &ServeOptions, opened: &Opened, peer_address: Soc
 /// Creates the membership state machine. `name` is that of `--name`.
 pub(super) fn restore(
     options: &ServeOptions,
+    has_application: bool,
     opened: &Opened,
     join: &Join,
     name: Option<String>,
@@ -102,6 +104,9 @@ pub(super) fn restore(
         let is_one_slot = has_one_slot || options.one_slot && members.is_none() && decisions.is_empty();
         let is_empty = members.is_none() && !has_keys(options, opened)?;
         decide_as_founder(&mut decisions, Actor { node, incarnation }, is_one_slot, is_empty);
+        if !is_one_slot {
+            choose_slot_policy(&mut decisions, Actor { node, incarnation }, options, is_empty && !has_application);
+        }
     }
 
     let cluster = Cluster::new(node, member, members, options.replicas).with_decisions(decisions);
@@ -120,6 +125,21 @@ fn decide_as_founder(decisions: &mut Decisions, founder: Actor, is_one_slot: boo
         let _ = decisions.decide(founder, REDIS_SKETCHES, Some(b"1"));
     }
     token::ensure_secret(decisions, founder);
+}
+
+/// Records a founder's choice between the default slot and spread keys. `may_gather` is false for a store that is not new, and
+/// for an application, whose procedures choose the partitions of their keys.
+fn choose_slot_policy(decisions: &mut Decisions, founder: Actor, options: &ServeOptions, may_gather: bool) {
+    let is_gathered = protocol::State::of(decisions).committed.is_some_and(|it| it.rules.gather_all_automatically());
+    let policy = match Policy::of(decisions) {
+        _ if options.spread_keys && !is_gathered => Policy::Spread,
+        Policy::Unset if may_gather => Policy::Default,
+        chosen => chosen,
+    };
+    if policy != Policy::of(decisions) {
+        // If the metadata is full, it has no policy that this would replace.
+        let _ = decisions.decide(founder, default_slot::NAME, policy.value());
+    }
 }
 
 /// Applies the node's flags to its membership state machine.
@@ -142,7 +162,11 @@ pub(super) fn found_cluster(node: &Arc<Node>) -> Result<(), Error> {
     let own = node.view().members.nodes[&node.id].clone();
     let own = Member { filled: PartitionSet::all(), version: own.version + 1, ..own };
     let mut decisions = node.cluster(|cluster| cluster.decisions().clone());
-    decide_as_founder(&mut decisions, Actor { node: node.id, incarnation: node.incarnation() }, options.one_slot, true);
+    let founder = Actor { node: node.id, incarnation: node.incarnation() };
+    decide_as_founder(&mut decisions, founder, options.one_slot, true);
+    if !options.one_slot {
+        choose_slot_policy(&mut decisions, founder, options, !node.slot_moves.strays.has_application);
+    }
     let founded = Cluster::new(node.id, own, None, options.replicas).with_decisions(decisions);
     let founded = configured(founded, options, node.peer_address(), true)?;
     node.with_cluster(|cluster, _, out| {

@@ -95,7 +95,7 @@ impl Node {
         let disk = start_disk(&options, &opened, space, inboxes.clone())?;
         sockets.listen(&options)?;
         let Restored { cluster, has_one_slot, moved_from } =
-            membership::restore(&options, &opened, &join, name, sockets.addresses)?;
+            membership::restore(&options, application.is_some(), &opened, &join, name, sockets.addresses)?;
 
         let (links, link_requests) = unbounded_channel();
         let parts = Parts {

@@ -104,7 +104,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     check_versions(&reports, &mut findings);
     users::check(&reports, &mut findings);
     check_layout(&layout, &mut findings);
-    for finding in slots::findings(&mut client, all.len()) {
+    for finding in slots::findings(&mut client, &layout) {
         if finding.needs_attention { findings.warn(finding.text) } else { findings.ok(finding.text) }
     }
     check_entropy(&reports, &mut findings);
@@ -279,8 +279,8 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
     let (owners, idle): (Vec<_>, Vec<_>) = nodes(layout).iter().partition(has_capacity);
     match items_in(layout, "layouts").len() {
         _ if is_automatic(layout) && !idle.is_empty() => findings.warn(format!(
-            "{0} has no partitions yet: automatic placement needs a majority of members to be reachable and on this \
-             release; or run: dotted join {0} --yes",
+            "{0} has no partitions yet: automatic placement waits while an owner is unreachable, and needs a majority of \
+             members on this release; run dotted replace for an owner that is gone, or: dotted join {0} --yes",
             field(idle[0], "node")
         )),
         _ if is_automatic(layout) => findings.ok("placement is automatic: every member has the same capacity"),

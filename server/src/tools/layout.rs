@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, argv, field, items_in, named, text};
+use crate::tools::client::{Client, ServerOptions, argv, field, items_in, named, number_in, text};
 use crate::tools::cluster::{is_alive, layout_of, nodes, total, unreachable_nodes};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
@@ -209,14 +209,43 @@ pub(super) fn format_plan(plan: &OwnedFrame) -> String {
     let warnings: String = warnings.iter().map(|what| format!("warning: {}\n", text(what))).collect();
     let [id, moves, replicas] = ["plan", "moves", "replicas"].map(|name| field(plan, name));
     let bytes = format_size(plan, "bytes", "size unknown");
-    let unspread = match named(plan, "one-slot-bytes") {
-        None | Some(OwnedFrame::Integer(0)) => String::new(),
+    let unspread = match (named(plan, "spread"), named(plan, "one-slot-bytes")) {
+        (Some(spread @ OwnedFrame::Array(_)), _) => format_spread(spread),
+        (_, None | Some(OwnedFrame::Integer(0))) => String::new(),
+        // While every node holds every key, there are none that could share them.
+        _ if nodes(plan)
+            .iter()
+            .all(|node| [0, i64::from(replica::PARTITIONS)].contains(&number_in(node, "owns-then"))) =>
+        {
+            String::new()
+        }
         _ => format!(
             "{} of keys are kept in single slots, and more nodes cannot share them (DOT.SLOTS STATUS)\n",
             format_size(plan, "one-slot-bytes", "an unknown size")
         ),
     };
     format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{unspread}{warnings}")
+}
+
+/// Describes the spread of the default slot that follows a plan.
+fn format_spread(spread: &OwnedFrame) -> String {
+    let together = match field(spread, "stays-together").as_str() {
+        "" => "no keys stay together".to_owned(),
+        "ALL" => {
+            return "all keys stay in one slot, because a script needs them all: DOT.SLOTS SPREAD ALL ends that\n"
+                .to_owned();
+        }
+        sets => format!("these stay in one slot, as scripts or transactions need: {sets} (DOT.SLOTS SPREAD ends that)"),
+    };
+    let time = match named(spread, "seconds") {
+        Some(OwnedFrame::Integer(seconds @ ..120)) => format!("about {} s", seconds.max(&1)),
+        Some(OwnedFrame::Integer(seconds)) => format!("about {} min", seconds / 60),
+        _ => "an unknown time".to_owned(),
+    };
+    format!(
+        "then up to {} keys spread from one slot over all, in {time}, and keys of different slots have no common order any more\n{together}\n",
+        field(spread, "keys")
+    )
 }
 
 /// Formats a size for display. `unknown` stands for a size that some node has not reported.

@@ -1,6 +1,9 @@
 //! Describes a move of keys between slots, and the keys that are kept in single slots, for `status` and `doctor`.
 
+use redis_protocol::resp2::types::OwnedFrame;
+
 use crate::tools::client::{Client, field, items, items_in, named, number_in, text};
+use crate::tools::cluster::nodes;
 use crate::tools::layout::format_size;
 
 pub(super) struct Finding {
@@ -9,7 +12,7 @@ pub(super) struct Finding {
 }
 
 /// Returns nothing if the node or its user lacks `DOT.SLOTS`.
-pub(super) fn findings(client: &mut Client, members: usize) -> Vec<Finding> {
+pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding> {
     let mut findings = Vec::new();
     let Ok(status) = client.call_line("DOT.SLOTS STATUS") else { return findings };
     if let Some(last) = named(&status, "move") {
@@ -36,16 +39,46 @@ pub(super) fn findings(client: &mut Client, members: usize) -> Vec<Finding> {
             findings.push(Finding { text, needs_attention: true });
         }
     }
+    let owners = nodes(layout).iter().filter(|node| number_in(node, "capacity") > 0).count();
+    let has_all_keys = owners as i64 <= number_in(layout, "replicas");
+    if let Some(OwnedFrame::Array(together)) = named(&status, "stays-together")
+        && (has_all_keys || field(&status, "due") == "spread")
+    {
+        findings.push(describe_default_slot(together, has_all_keys));
+        return findings;
+    }
+    let is_one_slot = items_in(&status, "gathered").iter().any(|rule| field(rule, "keys") == "ALL");
+    if field(&status, "policy") == "unset" && owners > 1 && has_all_keys && !is_one_slot {
+        let text = "keys are spread over slots, although every node holds them all: DOT.SLOTS DEFAULT gives them the order and \
+                    atomicity of one Redis until the cluster grows, and DOT.SLOTS SPREAD ALL keeps all cores in use";
+        findings.push(Finding { text: text.to_owned(), needs_attention: false });
+    }
     let Ok(sizes) = client.call_line("DOT.SLOTS SIZES") else { return findings };
     for partition in items(&sizes).iter().filter(|partition| number_in(partition, "keys") > 0) {
-        let owners: Vec<String> = items_in(partition, "owners").iter().map(text).collect();
+        let holders: Vec<String> = items_in(partition, "owners").iter().map(text).collect();
         let text = format!(
             "{} keys ({}) are kept in one slot on {}, and cannot be spread over more nodes or cores (DOT.SLOTS STATUS)",
             field(partition, "keys"),
             format_size(partition, "bytes", "size not known yet"),
-            owners.join(", ")
+            holders.join(", ")
         );
-        findings.push(Finding { text, needs_attention: members > owners.len() });
+        findings.push(Finding { text, needs_attention: owners > holders.len() });
     }
     findings
+}
+
+/// Describes the default slot, and the rules that will outlast it.
+fn describe_default_slot(together: &[OwnedFrame], has_all_keys: bool) -> Finding {
+    let mut text = match has_all_keys {
+        true => "all keys are in one slot, as in one Redis; they spread when there are more nodes than replicas",
+        false => "all keys are still in one slot; they spread once the new nodes have their partitions",
+    }
+    .to_owned();
+    if !together.is_empty() {
+        let describe =
+            |rule| format!("{} {}", field(rule, "keys"), field(rule, "name").escape_debug()).trim_end().to_owned();
+        let sets: Vec<String> = together.iter().map(describe).collect();
+        text += &format!(", except {}", sets.join(", "));
+    }
+    Finding { text, needs_attention: !has_all_keys }
 }

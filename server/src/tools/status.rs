@@ -57,7 +57,7 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let [info, layout, entropy] = &answers[..] else { unreachable!("every command has a reply") };
     let report = Report { info: text(info), layout, entropy };
     report.print();
-    for finding in slots::findings(&mut client, nodes(layout).len()) {
+    for finding in slots::findings(&mut client, layout) {
         print(format_args!("{}\n", finding.text));
     }
     let faults = report.faults(&mut client)?;

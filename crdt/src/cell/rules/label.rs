@@ -48,6 +48,9 @@ pub enum Label<A> {
     RunEnd(u64),
     /// In a message between replicas: the changes to the value that this one replaces. It is never stored.
     Patch,
+    /// A value that has got a new dot since it was written. The number, below 2^63, stands for its writer, and is 0 if that
+    /// is unknown. No merge depends on it.
+    Writer(u64),
 }
 
 const TAGS: u64 = 16;
@@ -70,6 +73,7 @@ impl<A: Actor> Label<A> {
             Label::Origin(value) => (9, value, 0),
             Label::Run(id) => (13, own, i64::try_from(*id).unwrap_or(i64::MAX)),
             Label::RunEnd(counter) => (14, own, i64::try_from(*counter).unwrap_or(i64::MAX)),
+            Label::Writer(writer) => (12, own, i64::try_from(*writer).unwrap_or(0)),
             Label::KeyTtl => (6, own, 0),
             Label::Patch => (15, own, 0),
             Label::KeptTtl => (7, own, 0),
@@ -97,6 +101,7 @@ impl<A: Actor> Label<A> {
                 4 => Label::Addend,
                 13 => Label::Run(u64::try_from(mark.total.whole()).ok()?),
                 14 => Label::RunEnd(u64::try_from(mark.total.whole()).ok()?),
+                12 => Label::Writer(u64::try_from(mark.total.whole()).ok()?),
                 6 => Label::KeyTtl,
                 15 => Label::Patch,
                 7 => Label::KeptTtl,

@@ -76,6 +76,12 @@ impl Keys<'_, '_> {
         Ok(self.partitions.current().load_cell(self.txn, &open, id.clone())?.state)
     }
 
+    /// Returns whether a key has several types, whatever its TTL.
+    pub fn has_type_conflict(&self, key: &[u8]) -> Result<bool, StoreError> {
+        let record = self.open_stored(key)?.record;
+        Ok(record.live_cells_by_kind.kinds(crdt::reading::is_present(&record.value.live)) > 1)
+    }
+
     /// Returns the page of a key that follows a cell. It ends at the first cell that takes it to `max_bytes`.
     pub fn export(&self, key: &[u8], after: Option<&CellId>, max_bytes: usize) -> Result<Cargo, StoreError> {
         let open = self.open_stored(key)?;

@@ -16,7 +16,6 @@ use crate::command::requests::partition_request;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
-use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::conditions::disk_problems;
 use crate::os::memory::resident_bytes;
@@ -228,7 +227,8 @@ fn dotted(node: &Node) -> Lines {
         ("one_slot", u8::from(node.slots.are_one()).to_string()),
         ("open_snapshots", node.frozen.count().to_string()),
         ("gathered", node.slots.describe_gathered()),
-        ("slot_move_in_progress", u8::from(node.slots.known().holds(&Footprint::AllAtHome)).to_string()),
+        ("slot_policy", node.slots.policy().name().to_owned()),
+        ("slot_move_in_progress", u8::from(node.is_moving_keys()).to_string()),
         ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
         ("split_transactions", node.splits.count().to_string()),
         ("split_transaction_keys", node.split_transaction_keys()),

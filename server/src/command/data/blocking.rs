@@ -304,7 +304,7 @@ pub(crate) fn block_on_move(command: &[&[u8]], timeout: &[u8], session: &Session
     {
         return cross_slot_error(&need, objection).into();
     }
-    if node.spans_slots() && !node.slots.are_together_in(session.database, keys.iter().copied()) {
+    if node.records_needs() {
         node.note_needed_keys(&session.user, keys.iter().map(|key| (session.database, *key)));
     }
     begin(vec![attempt], None, timeout, &keys[..1], session, node)

@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 
 use crdt::Content;
 use crdt::reading::{self, Sibling};
-use replica::{Actor, CellId, CellKind, CellState, Failure, Keys, Read, Start, StoreError, View};
+use replica::{Actor, CellId, CellKind, CellState, Failure, Keys, Read, Start, StoreError};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::conflict::{Conflict, TYPES, Writer, decode_cell, encode_cell};
 use crate::command::data::hyperloglog;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
+use crate::node::slot_moves::writers::Writers;
 use crate::resp::Reply;
 
 /// The length of a digest in an id.
@@ -98,14 +99,16 @@ pub(in crate::command) fn digest_type(
     kind: CellKind,
     digest: &mut Xxh3,
     keys: &Keys<'_, '_>,
-    view: &View,
+    writers: &Writers,
 ) -> Result<Option<Writer>, StoreError> {
-    let mut latest = None;
+    let mut latest: Option<((crdt::Hlc, replica::Dot), Writer)> = None;
     let mut add = |_: &[u8], cell: &CellState| {
         // Each replica discards resets at its own time.
         for (dot, entry) in cell.live.iter().filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. })) {
             dot.hash(digest);
-            latest = latest.max(Some((entry.at, *dot)));
+            if latest.as_ref().is_none_or(|(time, _)| *time < (entry.at, *dot)) {
+                latest = Some(((entry.at, *dot), Writer::of(dot, entry, writers)));
+            }
         }
         ControlFlow::Continue(())
     };
@@ -113,7 +116,7 @@ pub(in crate::command) fn digest_type(
     if kind == CellKind::Document {
         walk(key, CellKind::Note, b"", keys, &mut add)?;
     }
-    Ok(latest.map(|(at, dot)| Writer::of(&dot, at, view)))
+    Ok(latest.map(|(_, writer)| writer))
 }
 
 /// Returns the conflict between a key's types. Its id ends with the digests of the hidden types and of the one that shows.
@@ -121,17 +124,17 @@ pub(in crate::command) fn conflict_of_types(
     key: &[u8],
     kinds: &[CellKind],
     keys: &Keys<'_, '_>,
-    view: &View,
+    writers: &Writers,
 ) -> Result<Conflict, StoreError> {
     let mut shown = Xxh3::new();
     let mut hidden = Xxh3::new();
     kinds.hash(&mut hidden);
-    let mut writers = Vec::new();
+    let mut latest = Vec::new();
     for (index, kind) in kinds.iter().enumerate() {
         let digest = if index == 0 { &mut shown } else { &mut hidden };
-        writers.extend(digest_type(key, *kind, digest, keys, view)?);
+        latest.extend(digest_type(key, *kind, digest, keys, writers)?);
     }
     let id = format!("{TYPES}-{:016x}{:016x}", hidden.digest(), shown.digest());
     let values = kinds.iter().map(|kind| Reply::bulk(type_name(*kind))).collect();
-    Ok(Conflict { id: Some(id), kind: TYPES, path: Vec::new(), values, writers })
+    Ok(Conflict { id: Some(id), kind: TYPES, path: Vec::new(), values, writers: latest })
 }

@@ -13,6 +13,7 @@ use replica::{
 };
 
 use crate::acl::Access;
+use crate::command::conflict::Writer;
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
@@ -25,6 +26,7 @@ use crate::command::spec::events::Events;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator, on_keys};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
+use crate::node::slot_moves::writers::Writers;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, refusal};
@@ -192,18 +194,17 @@ fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     read_first(via, node, arguments.get(1), Exposure::Events, read, move |found, node| match (found.kind, cell.kind) {
         (Some(CellKind::Document), CellKind::Value) => json::conflicts::read(&key, None, scope, node),
         (_, CellKind::Value) => get_whole_key(&key, &found, scope, node),
-        _ => siblings_reply(&found, &node.slots.token_name(scope.database, &key), &cell_for_type(cell, &found), node)
-            .into(),
+        _ => siblings_reply(&found, scope.database, &key, &cell_for_type(cell, &found), node).into(),
     })
 }
 
 /// Replies with a key's string, and the first page of its conflicts. A collection without conflicts has the wrong type.
 fn get_whole_key(key: &[u8], found: &Found, scope: Scope, node: &Node) -> Step {
-    let mut reply = siblings_reply(found, &node.slots.token_name(scope.database, key), &CellId::value(), node);
+    let mut reply = siblings_reply(found, scope.database, key, &CellId::value(), node);
     if let Reply::Map(fields) = &mut reply
         && found.kinds_present <= 1
     {
-        if let Some(conflict) = page::conflict_of_string(found, &node.view()) {
+        if let Some(conflict) = page::conflict_of_string(found, &node.writers_of(&scope.database.stored(key))) {
             fields.push((Reply::bulk("conflicts"), Reply::Array(vec![conflict])));
         }
         return reply.into();
@@ -248,12 +249,15 @@ fn cell_for_type(cell: CellId, found: &Found) -> CellId {
     }
 }
 
-/// Returns a cell's context and siblings, and the key's types if it has several. `key` is the name in its tokens.
-pub(crate) fn siblings_reply(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
+/// Returns a cell's context and siblings, and the key's types if it has several.
+pub(crate) fn siblings_reply(found: &Found, database: Namespace, key: &[u8], cell: &CellId, node: &Node) -> Reply {
     let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
     let mut reply = match found.cell(cell) {
         _ if is_other_type => Reply::wrong_type(),
-        Some(state) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
+        Some(state) => {
+            let context = node.seals.seal(&Observed::of(state), &node.slots.token_name(database, key), cell);
+            answer(context, siblings(&state.live, cell, &node.writers_of(&database.stored(key)), node))
+        }
         None => answer(Reply::Null, Vec::new()),
     };
     match &mut reply {
@@ -275,22 +279,29 @@ fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
     Reply::map(sibling_fields(context, siblings))
 }
 
-fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
+fn siblings(live: &replica::Cell, cell: &CellId, writers: &Writers, node: &Node) -> Vec<Reply> {
     let view = node.view();
-    let describe = |value: Reply, dot: &replica::Dot, at: crdt::Hlc| {
+    let describe = |value: Reply, dot: &replica::Dot, writer: Writer| {
         named([
             ("value", value),
             ("dot", Reply::bulk(dot_name(dot, &view))),
-            ("node", Reply::bulk(view.name(dot.actor.node))),
-            ("at", Reply::Integer(at.millis() as i64)),
+            ("node", Reply::bulk(writer.node)),
+            ("at", Reply::Integer(writer.at_ms)),
         ])
     };
     if cell.kind == CellKind::Member {
         let adds = live.iter().filter(|(_, entry)| entry.content == crdt::Content::Member);
-        return adds.map(|(dot, entry)| describe(Reply::copied(&cell.name), dot, entry.at)).collect();
+        return adds
+            .map(|(dot, entry)| describe(Reply::copied(&cell.name), dot, Writer::of(dot, entry, writers)))
+            .collect();
     }
     let found = reading::siblings(live).into_iter();
-    found.map(|sibling| describe(Reply::bulk(sibling.value.into_owned()), sibling.dot, sibling.at)).collect()
+    found
+        .map(|sibling| {
+            let writer = Writer::of_sibling(&sibling, live, writers);
+            describe(Reply::bulk(sibling.value.into_owned()), sibling.dot, writer)
+        })
+        .collect()
 }
 
 fn set(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -11,10 +11,12 @@ use replica::{
 use crate::cold;
 use crate::command::dot::{named, text};
 use crate::command::requests::request;
+use crate::command::slot_moves::search::estimated_seconds;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::check_label;
 use crate::keyspace::merge_report::dot_name;
+use crate::keyspace::slots::rules::{KeySet, ONLY_SLOT, Rules};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -201,19 +203,49 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
     let common = node.slots.known().rules().common_partitions();
     let moving: BTreeSet<PartitionId> =
         proposal.plan.moves.iter().map(|it| it.partition).chain(common.clone()).collect();
+    let spread = planned_spread(&proposal, node);
     if moving.is_empty() {
-        return describe_plan(&proposal, &view, &Sizes::new(), &common).into();
+        return describe_plan(&proposal, &view, &Sizes::new(), &common, Reply::Null).into();
     }
     let template = request(session, node, b"", Operation::Weigh);
     let weigh = |it: &PartitionId| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..template.clone() };
-    let requests = moving.iter().map(weigh).collect();
-    Step::ask_all(requests, move |answers, _| {
+    let mut requests: Vec<Request> = moving.iter().map(weigh).collect();
+    requests.push(Request { operation: Operation::Count, ..weigh(&PartitionId::of_slot(ONLY_SLOT)) });
+    Step::ask_all(requests, move |mut answers, _| {
+        let keys = if let Some(Answer::Count(keys, _)) = answers.pop() { Some(keys) } else { None };
         let sizes = moving.into_iter().zip(answers).filter_map(|(partition, answer)| match answer {
             Answer::Weighed(Some(bytes)) => Some((partition, bytes)),
             _ => None,
         });
-        describe_plan(&proposal, &view, &sizes.collect(), &common)
+        let sizes: Sizes = sizes.collect();
+        let bytes = sizes.get(&PartitionId::of_slot(ONLY_SLOT)).copied();
+        let spread = spread.map_or(Reply::Null, |rules| describe_spread(&rules, keys, bytes));
+        describe_plan(&proposal, &view, &sizes, &common, spread)
     })
+}
+
+/// Returns the rules after the spread that a plan leads to, if it does.
+fn planned_spread(proposal: &Proposal, node: &Node) -> Option<Rules> {
+    let grows = proposal.layout.roles.len() > usize::from(proposal.layout.replicas);
+    if !grows || !node.slots.has_default_slot() || node.config.auto_slots.get() == 0 {
+        return None;
+    }
+    let rules = node.slots.known().rules().clone();
+    Some(node.spread_rules(&rules))
+}
+
+/// Describes the spread of these keys. Those that stay together are not counted apart, so the time is an upper estimate.
+fn describe_spread(rules: &Rules, keys: Option<u64>, bytes: Option<u64>) -> Reply {
+    let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
+    let seconds = match keys {
+        _ if rules.gathering(&KeySet::All).is_some() => Some(0),
+        keys => keys.map(|keys| estimated_seconds(keys, bytes.unwrap_or(0))),
+    };
+    named([
+        ("keys", keys.map_or(Reply::Null, number)),
+        ("seconds", seconds.map_or(Reply::Null, number)),
+        ("stays-together", text(KeySet::arguments(rules.gathered.keys()))),
+    ])
 }
 
 /// The known sizes of partitions, in bytes.
@@ -225,7 +257,13 @@ fn total_bytes(partitions: impl Iterator<Item = PartitionId>, sizes: &Sizes) -> 
     bytes.map_or(Reply::Null, |bytes: u64| Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)))
 }
 
-fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes, common: &BTreeSet<PartitionId>) -> Reply {
+fn describe_plan(
+    proposal: &Proposal,
+    view: &View,
+    sizes: &Sizes,
+    common: &BTreeSet<PartitionId>,
+    spread: Reply,
+) -> Reply {
     let plan = &proposal.plan;
     let bytes =
         |of: &dyn Fn(&Move) -> bool| total_bytes(plan.moves.iter().filter(|it| of(it)).map(|it| it.partition), sizes);
@@ -263,5 +301,6 @@ fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes, common: &BTree
         ("violations", Reply::Array(violations.collect())),
         ("bytes", bytes(&|_| true)),
         ("one-slot-bytes", total_bytes(common.iter().copied(), sizes)),
+        ("spread", spread),
     ])
 }

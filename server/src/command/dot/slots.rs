@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, Operation, PartitionId, Request};
+use replica::{Answer, Capabilities, Operation, PartitionId, Request};
 
 use crate::command::dot::buckets::MAX_PREFIX_BYTES;
 use crate::command::dot::{named, text};
@@ -10,10 +10,13 @@ use crate::command::slot_moves::{self, Edit};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::keyspace::slots::Known;
+use crate::keyspace::slots::default_slot::Policy;
 use crate::keyspace::slots::protocol::{Ballot, Progress};
 use crate::keyspace::slots::rules::{KeySet, Origin, Rules};
 use crate::keyspace::slots::two_phase::{self, Outcome};
 use crate::node::Node;
+use crate::node::cross_slot::{NOT_WRITABLE, may_move};
+use crate::node::default_slot::{DefaultMove, all_owners_hold_all_keys};
 use crate::node::slot_moves::roster;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -26,12 +29,12 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; STATUS; SIZES: moves existing keys into one slot or back, or shows the rules, the last move and the size of such slots.",
+    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; DEFAULT; STATUS; SIZES: moves existing keys into one slot or back, keeps all in one until the cluster grows, or shows the rules, the last move and the size of such slots.",
     run,
 )
 .subcommands(subcommands::DOT_SLOTS)];
 
-const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..], STATUS or SIZES";
+const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..], DEFAULT, STATUS or SIZES";
 
 /// Every request searches the rules for its key.
 const MAX_RULES: usize = 256;
@@ -39,6 +42,7 @@ const MAX_RULES: usize = 256;
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match (arguments.keyword(1).as_str(), arguments.len()) {
         ("STATUS", 2) => Ok(status(node).into()),
+        ("DEFAULT", 2) => use_default_slot(session, node),
         ("SIZES", 2) => Ok(sizes(node)),
         ("GATHER", 4..) if arguments.is(2, "AUTOMATIC") => {
             sets(arguments, 3, node).and_then(|sets| gather(sets, Origin::Automatic, session, node))
@@ -76,20 +80,71 @@ fn gather(sets: Vec<KeySet>, origin: Origin, session: &Session, node: &Arc<Node>
     if !is_wide && node.slots.known().rules().gathered.len() + sets.len() > MAX_RULES {
         return Err(Reply::error(format!("ERR at most {MAX_RULES} prefixes can be gathered: use shorter ones")));
     }
+    if origin == Origin::Automatic && sets.contains(&KeySet::All) && node.slots.policy() == Policy::Default {
+        // Otherwise the rule would be taken for that of the default slot, and end with it.
+        node.note_need(&session.user, KeySet::All);
+    }
     let description = format!("GATHER {}", KeySet::arguments(&sets));
     Ok(change(description, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, origin))))
 }
 
 fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let description = format!("SPREAD {}", KeySet::arguments(&sets));
-    let mut after = node.slots.known().rules().clone();
+    // Beneath the default slot, it only says what may be spread when the cluster grows.
+    let mut after = node.slots.known().lasting_rules().clone();
     let remove =
         |sets: &[KeySet], rules: &mut Rules| rules.gathered.retain(|it, _| !sets.iter().any(|set| set.includes(it)));
     remove(&sets, &mut after);
     if let Some((set, wider)) = sets.iter().find_map(|set| Some((set, after.gathering(set)?))) {
         return Err(Reply::error(format!("ERR {set} is gathered as part of {wider}: spread that")));
     }
-    Ok(change(description, session, node, move |rules| remove(&sets, rules)))
+    let policy = sets.contains(&KeySet::All).then_some(Policy::Spread);
+    let spread_sets = sets.clone();
+    let step = change_with_policy(policy, description, session, node, move |rules| remove(&sets, rules))?;
+    Ok(step.then(move |reply, node| {
+        if !reply.is_error() {
+            // They would be gathered again.
+            node.edit_need(|need| need.retain(|it| !spread_sets.iter().any(|set| set.includes(it))));
+        }
+        reply.into()
+    }))
+}
+
+/// Gathers all keys until the cluster has more nodes than replicas.
+fn use_default_slot(session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
+    node.require(Capabilities::DEFAULT_SLOT, "has no default slot")?;
+    if !all_owners_hold_all_keys(&node.view().members) {
+        return Err(Reply::error("ERR the cluster has more nodes than replicas: GATHER ALL uses only some of them"));
+    }
+    let apply = |rules: &mut Rules| {
+        rules.gathered.insert(KeySet::All, Origin::Automatic);
+    };
+    change_with_policy(Some(Policy::Default), "DEFAULT".to_owned(), session, node, apply)
+}
+
+/// Changes the rules, and the policy with them.
+fn change_with_policy(
+    policy: Option<Policy>,
+    description: String,
+    session: &Session,
+    node: &Arc<Node>,
+    apply: impl Fn(&mut Rules) + 'static,
+) -> Result<Step, Reply> {
+    let Some(policy) = policy else { return Ok(change(description, session, node, apply)) };
+    if !may_move(&session.user, &KeySet::All) {
+        return Err(Reply::error(format!("NOPERM {NOT_WRITABLE}; nothing was changed")));
+    }
+    let before = node.slots.policy();
+    let version = node.slots.version();
+    // The policy comes first, or a node would undo the change.
+    node.set_slot_policy(policy).map_err(|why| Reply::error(format!("ERR {why}; nothing was changed")))?;
+    Ok(change(description, session, node, apply).then(move |reply, node| {
+        if reply.is_error() && node.slots.version() == version {
+            // It has fitted before.
+            let _ = node.set_slot_policy(before);
+        }
+        reply.into()
+    }))
 }
 
 fn change(description: String, session: &Session, node: &Arc<Node>, apply: impl Fn(&mut Rules) + 'static) -> Step {
@@ -127,22 +182,33 @@ fn sizes(node: &Node) -> Step {
     })
 }
 
+fn describe_set(set: &KeySet, origin: Origin) -> Reply {
+    let (kind, name) = match set {
+        KeySet::All => ("ALL", Reply::Null),
+        KeySet::Database(database) => ("DATABASE", text(database.to_string())),
+        KeySet::Prefix(prefix) => ("PREFIX", Reply::copied(&prefix.0)),
+    };
+    let automatic = Reply::Integer((origin == Origin::Automatic).into());
+    named([("keys", text(kind)), ("name", name), ("automatic", automatic)])
+}
+
+fn describe_rules(rules: &Rules) -> Reply {
+    Reply::Array(rules.gathered.iter().map(|(set, origin)| describe_set(set, *origin)).collect())
+}
+
 fn status(node: &Node) -> Reply {
+    let rules = node.slots.known().rules().clone();
+    let spread_rules = node.slots.has_default_slot().then(|| node.spread_rules(&rules));
+    let due = node.due_default_move(&rules).map(|due| if due == DefaultMove::Gather { "gather" } else { "spread" });
     let known = node.slots.known();
-    let gathered = known.rules().gathered.iter().map(|(set, origin)| {
-        let (kind, name) = match set {
-            KeySet::All => ("ALL", Reply::Null),
-            KeySet::Database(database) => ("DATABASE", text(database.to_string())),
-            KeySet::Prefix(prefix) => ("PREFIX", Reply::copied(&prefix.0)),
-        };
-        let automatic = Reply::Integer((*origin == Origin::Automatic).into());
-        named([("keys", text(kind)), ("name", name), ("automatic", automatic)])
-    });
     named([
         ("version", Reply::Integer(known.state.version() as i64)),
-        ("gathered", Reply::Array(gathered.collect())),
+        ("gathered", describe_rules(known.rules())),
         ("buckets", Reply::array(known.rules().buckets.iter().cloned())),
         ("move", describe_move(&known, node).unwrap_or(Reply::Null)),
+        ("policy", text(known.policy.name())),
+        ("due", due.map_or(Reply::Null, text)),
+        ("stays-together", spread_rules.as_ref().map_or(Reply::Null, describe_rules)),
     ])
 }
 

@@ -61,7 +61,7 @@ pub(in crate::command) fn call_resolved(
     // A script may use keys that it has not declared.
     let may_leave_slot = !are_together || (is_script && !node.slots.are_one());
     let is_cross_slot = may_leave_slot && node.is_standalone();
-    if !are_together && is_cross_slot {
+    if keys.len() > 1 && node.records_needs() {
         node.note_needed_keys(&session.user, keys.iter().map(|key| (session.database, *key)));
     }
     // Permissions were already checked, except for the commands that a script will call.

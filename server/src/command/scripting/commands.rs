@@ -12,7 +12,7 @@ use crate::command::authorize::{self, check_in_script};
 use crate::command::execute::execute_resolved;
 use crate::command::limits::check_value;
 use crate::command::monitoring;
-use crate::command::reach::{check_arrived, keys_of, unnamed_keys};
+use crate::command::reach::{check_arrived, keys_of, lasting_unnamed_keys};
 use crate::command::scripting::called::CallStats;
 use crate::command::scripting::errors::message;
 use crate::command::scripting::limits::{self, Stop};
@@ -161,10 +161,12 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         if node.tracks_access() && !command.has(Flags::NO_TOUCH) {
             node.touch(used.iter().copied());
         }
-        if keys.has_all_partitions() {
+        if keys.has_all_partitions() || node.slots.has_default_slot() {
             let database = keys.namespace().unwrap_or_default();
             self.called.record_keys(self.first_key, (database, &used), node);
-            unnamed_keys(command, arguments, database, node).into_iter().for_each(|set| self.called.record_need(set));
+            lasting_unnamed_keys(command, arguments, database, node)
+                .into_iter()
+                .for_each(|set| self.called.record_need(set));
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();

@@ -222,6 +222,7 @@ fn export(
         bytes += cargo.size_bytes() + cargo.cells.len() * name.0.len();
         let is_partial = may_retract_more || cargo.next.is_some();
         let cells = cargo.removals();
+        node.label_writers(&name.0, keys.partition(), &mut cargo, keys.has_type_conflict(&name.0)?);
         let groups = groups::export(&name.0, &mut cargo, keys, node)?;
         let removal =
             Removal { name, cells, is_partial, retractions: retractions.iter().map(Retraction::name).collect() };

@@ -29,6 +29,15 @@ const MAX_PAUSE: Duration = Duration::from_millis(50);
 const LISTED_BYTES: usize = 4 << 20;
 const NAME_BYTES: usize = 32;
 
+/// The pace of a spread among nodes that share two cores and a disk. `docs/performance.md` has the measurement.
+const KEYS_PER_S: u64 = 4_000;
+const BYTES_PER_S: u64 = 4 << 20;
+
+/// Estimates the time that a move of these keys takes.
+pub(crate) fn estimated_seconds(keys: u64, bytes: u64) -> u64 {
+    keys.div_ceil(KEYS_PER_S).max(bytes.div_ceil(BYTES_PER_S))
+}
+
 pub(crate) async fn for_each<I, F: Future<Output = Result<(), Failed>>>(
     all: impl IntoIterator<Item = I>,
     work: impl FnMut(I) -> F,
@@ -92,7 +101,8 @@ impl<'n> Searcher<'n> {
         let mut by_target = BTreeMap::<PartitionId, Vec<ByteString>>::new();
         let mut bytes = 0;
         let mut after = None;
-        let mut has_more = !events.is_empty();
+        // With all keys at home there, a listing would read the whole store and find nothing.
+        let mut has_more = !events.is_empty() && !self.mover.node.slots.is_default_home(source);
         while has_more {
             let names;
             (names, after) = self.mover.list(source, after, &events).await?;

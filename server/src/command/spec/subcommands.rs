@@ -183,6 +183,7 @@ pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     HELP,
 ];
 pub(crate) const DOT_SLOTS: &[Subcommand] = &[
+    sub("DEFAULT", 2, ADMIN, NO_KEYS),
     sub("GATHER", -3, ADMIN, NO_KEYS),
     sub("SIZES", 2, ADMIN, NO_KEYS),
     sub("SPREAD", -3, ADMIN, NO_KEYS),

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use replica::{Decisions, NodeId, PartitionId};
 
+use crate::keyspace::slots::default_slot::Policy;
 use crate::keyspace::slots::legacy::{self, BucketSlot};
+use crate::keyspace::slots::move_times::MoveTimes;
 use crate::keyspace::slots::protocol::{Roster, State};
 use crate::keyspace::slots::rules::{Change, KeySet, Origin, Rules};
 use crate::keyspace::slots::two_phase;
@@ -48,11 +50,25 @@ pub(crate) struct Known {
     transit_ended_at: Option<Instant>,
     /// An unreachable node, if a move cannot go on with those that are left.
     pub(crate) awaited: Option<NodeId>,
+    pub(crate) policy: Policy,
+    /// The rules without the default slot, while that is in force.
+    beneath_default: Option<Rules>,
+    pub(crate) move_times: MoveTimes,
 }
 
 impl Known {
     pub(crate) fn rules(&self) -> &Rules {
         self.state.committed.as_ref().map_or(&self.base, |committed| &committed.rules)
+    }
+
+    /// Returns whether all keys are in one slot only until the cluster grows.
+    pub(crate) fn has_default_slot(&self) -> bool {
+        self.beneath_default.is_some()
+    }
+
+    /// Returns the rules that hold whatever the size of the cluster.
+    pub(crate) fn lasting_rules(&self) -> &Rules {
+        self.beneath_default.as_ref().unwrap_or_else(|| self.rules())
     }
 
     /// Returns the other rules under which keys may be stored now.
@@ -145,6 +161,10 @@ impl Known {
         self.is_in_transit = is_in_transit;
         self.state = state;
         self.two_phase = two_phase::State::of(decisions);
+        self.move_times = MoveTimes::of(decisions);
+        self.policy = Policy::of(decisions);
+        let has_default_slot = self.policy == Policy::Default && self.rules().gather_all_automatically();
+        self.beneath_default = has_default_slot.then(|| self.rules().lasting());
 
         let undecided = self.two_phase.proposals.iter().filter(|proposal| self.two_phase.is_undecided(proposal));
         let mut held: Vec<Change> = undecided.map(|proposal| proposal.change.clone()).collect();

@@ -160,10 +160,34 @@ impl Rules {
     }
 
     pub(crate) fn gather(&mut self, set: &KeySet, origin: Origin) {
+        // The automatic rule for all keys ends when the cluster grows, so narrower ones are kept beside it.
+        let is_covered = self.gathered.contains_key(set) || self.lasting().gathering(set).is_some();
         // An operator adopts an automatic rule.
-        if self.gathering(set).is_none() || (origin == Origin::Operator && self.gathered.contains_key(set)) {
+        if !is_covered || (origin == Origin::Operator && self.gathered.contains_key(set)) {
             self.gathered.insert(set.clone(), origin);
         }
+    }
+
+    /// Returns whether all keys are gathered, and no operator has asked for that.
+    pub(crate) fn gather_all_automatically(&self) -> bool {
+        self.gathered.get(&KeySet::All) == Some(&Origin::Automatic)
+    }
+
+    /// Returns these rules without the automatic one for all keys.
+    pub(crate) fn lasting(&self) -> Self {
+        let mut lasting = self.clone();
+        if self.gather_all_automatically() {
+            lasting.gathered.remove(&KeySet::All);
+        }
+        lasting
+    }
+
+    /// Returns whether these keys are in one slot.
+    #[inline]
+    pub(crate) fn share_slot<'k>(&self, keys: impl IntoIterator<Item = (Namespace, &'k [u8])>) -> bool {
+        let mut slots = keys.into_iter().map(|(database, key)| self.slot(database, key));
+        let first = slots.next();
+        slots.all(|slot| Some(slot) == first)
     }
 
     /// Returns the partitions in which these rules may have keys that `other` has elsewhere.

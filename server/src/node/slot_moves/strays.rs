@@ -21,7 +21,7 @@ pub(crate) struct Strays {
     /// See [`replica::Core::set_late_nodes`].
     late_nodes: Mutex<BTreeSet<NodeId>>,
     /// Whether the node has an application, whose procedures can store any key in any partition.
-    pub(super) has_application: bool,
+    pub(crate) has_application: bool,
 }
 
 impl Strays {

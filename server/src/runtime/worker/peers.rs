@@ -100,13 +100,7 @@ impl Worker {
     }
 
     /// Handles a message. `at` is a recent time.
-    fn handle_message(
-        &mut self,
-        from: NodeId,
-        message: Message,
-        at: &mut Instant,
-        arrival: FrameArrival,
-    ) {
+    fn handle_message(&mut self, from: NodeId, message: Message, at: &mut Instant, arrival: FrameArrival) {
         if !message.is_request() {
             self.handle_at(self.now_at(*at), Event::Peer(from, message), None);
         } else if self.must_defer() {
@@ -119,13 +113,7 @@ impl Worker {
     }
 
     /// Handles a bundle. The core executes those of its requests that nothing refuses or defers.
-    fn handle_bundle(
-        &mut self,
-        from: NodeId,
-        bundle: &Bundle,
-        at: &mut Instant,
-        arrival: FrameArrival,
-    ) {
+    fn handle_bundle(&mut self, from: NodeId, bundle: &Bundle, at: &mut Instant, arrival: FrameArrival) {
         let node = Arc::clone(&self.node);
         let mut items = bundle.items();
         loop {
@@ -152,13 +140,7 @@ impl Worker {
     }
 
     /// Handles a peer's request.
-    pub(super) fn handle_request(
-        &mut self,
-        from: NodeId,
-        message: Message,
-        at: Instant,
-        arrival: FrameArrival,
-    ) {
+    pub(super) fn handle_request(&mut self, from: NodeId, message: Message, at: Instant, arrival: FrameArrival) {
         // The caller may have given up by now.
         match message.after(arrival.waited_ms(at, &self.node)) {
             Some(message) if self.refuse_forwarded(from, &message, arrival.delay) => {}

@@ -1,5 +1,6 @@
-//! The tasks that take part in moves of keys between slots, and that gather what the first node needed while it was alone.
+//! The tasks that take part in moves of keys between slots, and that begin those which no command waits for.
 
+mod default_slot;
 mod retractions;
 mod strays;
 mod two_phase;
@@ -15,8 +16,9 @@ use super::{Task, every};
 use crate::acl::User;
 use crate::command::slot_moves::search::Searcher;
 use crate::command::slot_moves::{gather, hand_over};
-use crate::keyspace::slots::Footprint;
 use crate::keyspace::slots::protocol::{self, Duty, Proposal, State};
+use crate::keyspace::slots::rules::Change;
+use crate::keyspace::slots::{Footprint, move_times};
 use crate::node::Node;
 use crate::node::slot_moves::roster;
 use crate::resp::Reply;
@@ -43,6 +45,7 @@ pub(super) async fn run(task: Task) {
         withdraw_overdue(node),
         fetch_wanted(node),
         gather_needs(node),
+        default_slot::run(node),
         strays::run(node),
         retractions::run(node),
         two_phase::run(node)
@@ -100,6 +103,13 @@ async fn perform(duty: &Duty, node: &Arc<Node>) -> Result<(), String> {
             node.report_on_slots(|report| report.drained = Some(*ballot))
         }
         Duty::Commit(committed, history) => {
+            // The time comes first, because values get their labels by it.
+            if node.view().members.nodes.len() > 1 {
+                let change = Change { from: node.slots.known().rules().clone(), to: committed.rules.clone() };
+                let times = node.slots.known().move_times.clone().with_commit(change, now_ms(node));
+                // If the metadata is full, every moved value gets a label.
+                let _ = decide_if(is_due, move_times::NAME, &times, node);
+            }
             decide_if(is_due, protocol::RULES, &protocol::encode(&(committed, history)), node)
         }
         Duty::Withdraw(proposal) => withdraw(proposal, node),
@@ -110,9 +120,16 @@ async fn perform(duty: &Duty, node: &Arc<Node>) -> Result<(), String> {
                 sleep(PERIOD / 2).await;
                 return outcome;
             }
+            let times = node.slots.known().move_times.clone().with_search(now_ms(node));
+            // It takes no more room than before.
+            let _ = decide_if(is_due, move_times::NAME, &times, node);
             decide_if(is_due, protocol::SEARCH, &protocol::encode(search), node)
         }
     }
+}
+
+fn now_ms(node: &Node) -> u64 {
+    node.clock.now().as_millis() as u64
 }
 
 /// Brings all keys home, and announces the progress meanwhile.
@@ -163,7 +180,7 @@ async fn fetch_wanted(node: &Node) {
     }
 }
 
-/// Gathers the keys that commands could not wait for, and those that the first node needed before others joined.
+/// Gathers the keys that commands could not wait for, and those that they needed while any keys could be used together.
 async fn gather_needs(node: &Arc<Node>) {
     let mut changes = node.slot_moves.changes.subscribe();
     let mut retry_at = Instant::now();
@@ -176,7 +193,9 @@ async fn gather_needs(node: &Arc<Node>) {
         let (need, roster) = (node.cross_slot.recorded_need(), roster(&node.view()));
         let is_first_of_all = roster.has_majority() && roster.alive.first() == Some(&node.id);
         let is_due = is_first_of_all && roster.members.len() > 1 && Instant::now() >= retry_at;
-        if is_due && !need.is_empty() && node.objection_to(&need).is_none() {
+        // The record must last until the keys spread.
+        let is_kept = node.slots.has_default_slot() || node.next_default_move().is_some();
+        if is_due && !is_kept && !need.is_empty() && node.objection_to(&need).is_none() {
             match gather(&need, &User::internal(), Namespace::default(), node).await {
                 Ok(()) => node.forget_need(),
                 Err(why) => {

@@ -157,11 +157,21 @@ impl<'c> Source<'c> {
             Some(command)
         });
         // The narrower rules come first, because a rule is not added beneath a wider one.
-        let rules = items_in(&answers[2], "gathered").iter().rev().map(|rule| {
-            let origin = (number_in(rule, "automatic") != 0).then_some(&b"AUTOMATIC"[..]);
-            let words = ["keys", "name"].into_iter().filter_map(|name| named(rule, name)).map(bytes);
-            argv([&b"DOT.SLOTS"[..], b"GATHER"].into_iter().chain(origin).chain(words.filter(|word| !word.is_empty())))
-        });
+        // The default slot belongs to the size of a cluster. Only the rules that would outlast it belong to the data.
+        let has_default_slot = matches!(named(&answers[2], "stays-together"), Some(OwnedFrame::Array(_)));
+        let rules = items_in(&answers[2], if has_default_slot { "stays-together" } else { "gathered" })
+            .iter()
+            .rev()
+            .map(|rule| {
+                let origin = (number_in(rule, "automatic") != 0).then_some(&b"AUTOMATIC"[..]);
+                let words = ["keys", "name"].into_iter().filter_map(|name| named(rule, name)).map(bytes);
+                argv(
+                    [&b"DOT.SLOTS"[..], b"GATHER"]
+                        .into_iter()
+                        .chain(origin)
+                        .chain(words.filter(|word| !word.is_empty())),
+                )
+            });
         // `--one-slot` is a choice for a cluster, not for its data.
         let rules = rules.filter(|_| number_in(&answers[2], "version") > 0);
         Ok(libraries.chain(buckets).chain(rules).collect())

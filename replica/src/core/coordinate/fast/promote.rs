@@ -43,7 +43,9 @@ impl Core {
     /// Makes a queued write a pending request, with its deadline and the acknowledgements that it has so far.
     fn promote_taken(&mut self, turn: &TurnState<'_>, ticket: Ticket, queued: Queued) {
         let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
-        let Queued { caller, partition, started_ms: began_ms, deadline_ms, needed, owners: held, on_disk, state, .. } = queued;
+        let Queued {
+            caller, partition, started_ms: began_ms, deadline_ms, needed, owners: held, on_disk, state, ..
+        } = queued;
         let receipt = self.receipt_of(&owners, held, on_disk);
         let node = |position| self.bundles.node(owners.member(position));
         let may_wait_longer = matches!(&state, State::Forwarded(write) if self.may_wait_longer(caller.origin(), write));

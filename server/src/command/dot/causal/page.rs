@@ -3,17 +3,18 @@
 use std::ops::ControlFlow;
 
 use crdt::reading::{self, Sibling};
-use replica::{Actor, CellId, CellKind, CellState, Found, Keys, View};
+use replica::{Actor, CellId, CellKind, CellState, Found, Keys};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::cold;
-use crate::command::conflict::{Conflict, SIBLINGS, Writer, decode_cell, encode_cell};
+use crate::command::conflict::{Conflict, SIBLINGS, Writer, decode_cell, encode_cell, writers_of};
 use crate::command::data::conflicts::{conflict_of_types, conflicting, digest_type, id_of_siblings, kinds_of, walk};
 use crate::command::data::json;
 use crate::command::dot::named;
 use crate::keyspace::merge_report::type_name;
 use crate::keyspace::stream::{self, EntryId};
 use crate::node::Node;
+use crate::node::slot_moves::writers::Writers;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
@@ -26,7 +27,7 @@ const NO_CURSOR: &str = "0";
 
 struct Page<'p> {
     key: &'p [u8],
-    view: &'p View,
+    writers: &'p Writers,
     /// The key's types, starting with the one that shows.
     kinds: Vec<CellKind>,
     conflicts: Vec<Reply>,
@@ -47,13 +48,19 @@ fn value_reply(kind: CellKind, value: &[u8]) -> Reply {
     Reply::copied(value)
 }
 
-fn conflict_of_siblings(cell: &CellId, path: Vec<u8>, siblings: &[Sibling<'_, Actor>], view: &View) -> Conflict {
+fn conflict_of_siblings(
+    cell: &CellId,
+    path: Vec<u8>,
+    state: &CellState,
+    siblings: &[Sibling<'_, Actor>],
+    writers: &Writers,
+) -> Conflict {
     Conflict {
         id: Some(id_of_siblings(cell, siblings)),
         kind: SIBLINGS,
         path,
         values: siblings.iter().map(|sibling| Reply::copied(&sibling.value)).collect(),
-        writers: siblings.iter().map(|sibling| Writer::of(sibling.dot, sibling.at, view)).collect(),
+        writers: siblings.iter().map(|sibling| Writer::of_sibling(sibling, &state.live, writers)).collect(),
     }
 }
 
@@ -99,16 +106,16 @@ impl Page<'_> {
         };
         if kind == CellKind::Member {
             if let Some((dot, entry)) = cell.live.iter().max_by_key(|(_, entry)| entry.at) {
-                self.add_content(kind, &path, Reply::copied(name), Writer::of(dot, entry.at, self.view));
+                self.add_content(kind, &path, Reply::copied(name), Writer::of(dot, entry, self.writers));
             }
         } else if is_content {
             for sibling in reading::siblings(&cell.live) {
                 let value = value_reply(kind, &sibling.value);
-                self.add_content(kind, &path, value, Writer::of(sibling.dot, sibling.at, self.view));
+                self.add_content(kind, &path, value, Writer::of_sibling(&sibling, &cell.live, self.writers));
             }
         }
         if let Some(siblings) = siblings {
-            self.add_conflict(conflict_of_siblings(&id, path, &siblings, self.view));
+            self.add_conflict(conflict_of_siblings(&id, path, cell, &siblings, self.writers));
         }
         ControlFlow::Continue(())
     }
@@ -127,7 +134,9 @@ impl Page<'_> {
         let document = node.document(self.key, keys)?;
         // Any other type hides a document.
         if self.kinds.len() > 1 {
-            let Some(writer) = digest_type(self.key, kind, &mut Xxh3::new(), keys, self.view)? else { return Ok(()) };
+            let Some(writer) = digest_type(self.key, kind, &mut Xxh3::new(), keys, self.writers)? else {
+                return Ok(());
+            };
             self.add_content(kind, b"$", Reply::bulk(document.json().to_value().to_string()), writer.clone());
             for conflict in json::conflicts::all(&document) {
                 for value in conflict.values.into_iter().skip(1) {
@@ -183,11 +192,11 @@ pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) 
         text if text == NO_CURSOR.as_bytes() => None,
         text => Some(decode_cell(text).ok_or_else(|| Reply::error("ERR invalid cursor"))?),
     };
-    let view = &*node.view();
+    let writers = &writers_of(key, keys, node);
     let kinds = kinds_of(key, keys)?;
     let mut page = Page {
         key,
-        view,
+        writers,
         kinds: kinds.clone(),
         conflicts: Vec::new(),
         contents: Vec::new(),
@@ -196,7 +205,7 @@ pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) 
         next: None,
     };
     if kinds.len() > 1 && cursor.is_none() {
-        page.add_conflict(conflict_of_types(key, &kinds, keys, view)?);
+        page.add_conflict(conflict_of_types(key, &kinds, keys, writers)?);
     }
     // The hidden types come first, since no other command shows them.
     for &kind in kinds.iter().rev() {
@@ -221,11 +230,12 @@ pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) 
 }
 
 /// Returns the conflict of a string for a reply that has its siblings already. Large values are not repeated.
-pub(super) fn conflict_of_string(found: &Found, view: &View) -> Option<Reply> {
+pub(super) fn conflict_of_string(found: &Found, writers: &Writers) -> Option<Reply> {
     let cell = CellId::value();
-    let siblings = conflicting(cell.kind, found.cell(&cell)?)?;
+    let state = found.cell(&cell)?;
+    let siblings = conflicting(cell.kind, state)?;
     if siblings.iter().map(|sibling| sibling.value.len()).sum::<usize>() > PAGE_BYTES {
         return None;
     }
-    Some(conflict_of_siblings(&cell, Vec::new(), &siblings, view).into_reply())
+    Some(conflict_of_siblings(&cell, Vec::new(), state, &siblings, writers).into_reply())
 }

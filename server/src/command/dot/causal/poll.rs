@@ -82,7 +82,7 @@ impl Poll {
         let has_new_dot = |state: &CellState| (has_moved && !state.live.is_empty()) || !self.observed.is_current(state);
         let target = cell_for_type(self.cell.clone(), &found);
         if found.cell(&target).is_some_and(has_new_dot) {
-            return Some(siblings_reply(&found, &node.slots.token_name(self.database, &self.key), &target, node));
+            return Some(siblings_reply(&found, self.database, &self.key, &target, node));
         }
         if !context.is_empty() && found.cell(&target).is_none_or(|state| state.live.is_empty()) {
             return Some(answer(Reply::Null, Vec::new()));

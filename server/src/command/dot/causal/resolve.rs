@@ -9,6 +9,7 @@ use replica::{Actor, ByteString, CellId, CellKind, Found, Keys, Observed, Read, 
 
 use crate::command::conflict::policy::Policy;
 use crate::command::conflict::{NO_SUCH_CONFLICT, SIBLINGS, TYPES, decode_cell};
+use crate::command::conflict::{Writer, writers_of};
 use crate::command::data::conflicts::{
     DIGEST_DIGITS, are_merged, conflict_of_types, conflicting, id_of_siblings, kinds_of, walk,
 };
@@ -20,10 +21,12 @@ use crate::keyspace::document;
 use crate::keyspace::dump::score_text;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
+use crate::node::slot_moves::writers::Writers;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused};
 use crate::request::values::of_kind;
 use crate::resp::Reply;
+use replica::CellState;
 
 /// The approximate wire size of a cell's removal, without its key and name.
 const REMOVAL_BYTES: usize = 64;
@@ -122,9 +125,8 @@ fn replace_as_told(arguments: &Arguments<'_>, cell: &CellId, keys: &mut Keys<'_,
     replace(key, cell, &found, &choice, keys, node)
 }
 
-fn choose(policy: &Policy, siblings: &[Sibling<'_, Actor>], node: &Node) -> Option<usize> {
-    let view = node.view();
-    let nodes: Vec<String> = siblings.iter().map(|sibling| view.name(sibling.dot.actor.node)).collect();
+fn choose(policy: &Policy, cell: &CellState, siblings: &[Sibling<'_, Actor>], writers: &Writers) -> Option<usize> {
+    let nodes: Vec<String> = siblings.iter().map(|it| Writer::of_sibling(it, &cell.live, writers).node).collect();
     let values: Vec<&[u8]> = siblings.iter().map(|sibling| &*sibling.value).collect();
     policy.choose(SIBLINGS, &values, &nodes)
 }
@@ -137,7 +139,7 @@ fn resolve_cell(key: &[u8], cell: &CellId, policy: &Policy, keys: &mut Keys<'_, 
         let observed = found.cell(cell).map(Observed::of).unwrap_or_default();
         return Ok(Reply::Array(vec![seal(&observed, (key, cell), keys, node), Reply::Integer(1)]));
     }
-    match choose(policy, &siblings, node) {
+    match found.cell(cell).and_then(|state| choose(policy, state, &siblings, &writers_of(key, keys, node))) {
         Some(index) => replace(key, cell, &found, &Choice::Sibling(index), keys, node),
         None => Ok(remaining(siblings.len())),
     }
@@ -145,9 +147,10 @@ fn resolve_cell(key: &[u8], cell: &CellId, policy: &Policy, keys: &mut Keys<'_, 
 
 /// Resolves each conflict of a key that the policy applies to.
 fn resolve_key(key: &[u8], policy: &Policy, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
+    let writers = writers_of(key, keys, node);
     let mut kinds = kinds_of(key, keys)?;
     if kinds.len() > 1 {
-        let nodes = conflict_of_types(key, &kinds, keys, &node.view())?.nodes();
+        let nodes = conflict_of_types(key, &kinds, keys, &writers)?.nodes();
         if let Some(index) = policy.choose(TYPES, &[], &nodes) {
             keep_type(key, kinds[index], keys)?;
             kinds = vec![kinds[index]];
@@ -164,7 +167,7 @@ fn resolve_key(key: &[u8], policy: &Policy, keys: &mut Keys<'_, '_>, node: &Node
     let mut cells = Vec::new();
     walk(key, kind, b"", keys, &mut |name, cell| {
         if let Some(siblings) = conflicting(kind, cell) {
-            match choose(policy, &siblings, node) {
+            match choose(policy, cell, &siblings, &writers) {
                 Some(_) => cells.push(CellId { kind, name: name.to_vec() }),
                 None => most_values = most_values.max(siblings.len()),
             }
@@ -194,7 +197,7 @@ fn resolve_by_id(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node
     }
     if kinds.len() > 1 && id.starts_with(TYPES.as_bytes()) {
         let index = index_among(kinds.len())?;
-        let current = conflict_of_types(key, &kinds, keys, &node.view())?.id.unwrap_or_default();
+        let current = conflict_of_types(key, &kinds, keys, &writers_of(key, keys, node))?.id.unwrap_or_default();
         // Clients go on writing the type that shows. That matters only if it is to be removed.
         let compared = if index == 0 { current.len() - DIGEST_DIGITS } else { current.len() };
         if id.len() == current.len() && id[..compared] == current.as_bytes()[..compared] {
