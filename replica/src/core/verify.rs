@@ -43,6 +43,14 @@ impl ScrubProgress {
 }
 
 impl Core {
+    /// Returns the number of keys that the scrub has yet to read. Their size is not known before its first pass.
+    #[must_use]
+    pub fn unscrubbed_keys(&self) -> u64 {
+        let Some(current) = self.scrub.current_partition() else { return 0 };
+        let unfinished = self.partitions.iter().filter(|local| local.id.number() >= current);
+        unfinished.map(|local| local.live_keys().saturating_sub(local.scrubbed_keys())).sum()
+    }
+
     /// Continues the scrub within the budget of one tick.
     pub(super) fn scrub(&mut self, turn: &mut TurnState<'_>) {
         let now_ms = turn.now.mono_ms;

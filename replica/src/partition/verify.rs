@@ -225,6 +225,11 @@ impl Partition {
         self.tree().map(HashTree::root)
     }
 
+    /// Returns the number of keys that the scrub in progress has passed.
+    pub(crate) fn scrubbed_keys(&self) -> u64 {
+        self.checksums.scrub.as_ref().map_or(0, |pass| pass.live_keys)
+    }
+
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
         self.checksums.tree.as_ref().map(|_| self.checksums.size.bytes)

@@ -1,6 +1,7 @@
 //! Small clusters driven manually through the public interface: stand-ins, repair of damaged records and more.
 
 mod bundles;
+mod busy;
 mod causal_order;
 mod claims;
 mod clock_skew;

@@ -18,6 +18,7 @@ mod failover;
 mod feeds;
 mod footprint;
 mod jobs;
+mod large_partition;
 mod load;
 mod memory;
 #[path = "../../tests/support/resp_client.rs"]
@@ -74,6 +75,7 @@ fn main() {
     documents::run(&chosen, &scratch.path().join("documents"));
     feeds::run(&chosen, &scratch.path().join("feeds"));
     slot_moves::run(&chosen, &scratch.path().join("moves"));
+    large_partition::run(&chosen, &scratch.path().join("large"));
     costs::run(&chosen, &scratch.path().join("costs"));
 }
 

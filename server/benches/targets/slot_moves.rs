@@ -15,7 +15,7 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     if !chosen.has("slot-move") {
         return;
     }
-    let (_a, port, peer) = dotted(&directory.join("a"), &["--durability", "interval"]);
+    let (_a, port, peer) = dotted(&directory.join("a"), &["--durability", "interval", "--spread-keys"]);
     let others = ["b", "c"].map(|name| dotted(&directory.join(name), &["--durability", "interval", "--join", &peer]));
     let ports = [port, others[0].1, others[1].1];
     let mut client = connect(port).with_timeout(None);

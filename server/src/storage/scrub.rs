@@ -4,7 +4,7 @@
 //! fjall's table lists, redb's header and `ledger`. Records that share a page with a damaged one are repaired only at
 //! the next start.
 
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ const IDLE: u16 = u16::MAX;
 pub(crate) struct Scrubs {
     /// The partition that each worker is scrubbing. Partitions are assigned to workers round-robin.
     positions: Vec<AtomicU16>,
+    /// By worker. One partition may have all keys, so they measure the progress better.
+    keys_left: Vec<AtomicU64>,
     is_scrubbing_files: Mutex<bool>,
     wakeup: Condvar,
 }
@@ -24,7 +26,8 @@ pub(crate) struct Scrubs {
 impl Scrubs {
     pub(crate) fn new(workers: usize) -> Self {
         let positions = (0..workers).map(|_| AtomicU16::new(0)).collect();
-        Self { positions, is_scrubbing_files: Mutex::new(false), wakeup: Condvar::new() }
+        let keys_left = (0..workers).map(|_| AtomicU64::new(0)).collect();
+        Self { positions, keys_left, is_scrubbing_files: Mutex::new(false), wakeup: Condvar::new() }
     }
 
     pub(crate) fn is_scrubbing_files(&self) -> MutexGuard<'_, bool> {
@@ -42,6 +45,14 @@ impl Scrubs {
         if let Some(scrub) = self.positions.get(worker) {
             scrub.store(at.unwrap_or(IDLE), Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn set_keys_left(&self, worker: usize, keys: u64) {
+        self.keys_left[worker].store(keys, Ordering::Relaxed);
+    }
+
+    pub(crate) fn keys_left(&self) -> u64 {
+        self.keys_left.iter().map(|keys| keys.load(Ordering::Relaxed)).sum()
     }
 
     /// Starts the file scrub, and resets the progress of idle workers.

@@ -74,7 +74,7 @@ fn start_scrub(member: &Member) -> Result<Client, Error> {
 /// Waits until these members have finished their scrubs.
 fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
     let began = Instant::now();
-    let bar = bar(0, "{pos}/{len} partitions, {elapsed}: {msg}");
+    let bar = bar(0, "{pos}/{len} keys, {elapsed}: {msg}");
     loop {
         std::thread::sleep(POLL_TIME);
         let mut read = 0;
@@ -84,8 +84,8 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
         for (name, client) in members.iter_mut() {
             let status = client.call_line("DOT.STATUS")?;
             let count = |part: &str, what: &str| named(&status, part).map_or(0, |part| number_in(part, what));
-            read += count("scrub", "partitions-read").unsigned_abs();
-            all += count("scrub", "partitions").unsigned_abs();
+            read += count("scrub", "keys-read").unsigned_abs();
+            all += count("scrub", "keys").unsigned_abs();
             if count("scrub", "under-way") > 0 {
                 reading.push(name.as_str());
             }

@@ -76,6 +76,7 @@ enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
 }
 
 impl Release {
@@ -85,6 +86,7 @@ impl Release {
             Self::V0_2 => "9bbccc8",
             Self::V0_3 => "f53710d",
             Self::V0_4 => "e7cbd601",
+            Self::V0_5 => "e7b97625",
         }
     }
 

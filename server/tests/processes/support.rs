@@ -15,6 +15,12 @@ pub(crate) use self::process::{
 pub(crate) use self::redis_server::Redis;
 pub(crate) use crate::resp_client::{Client, TIMEOUT, Value, request, tcp_stream};
 
+/// Returns Lua that runs for this long by the clock, however fast the machine is.
+pub(crate) fn lua_that_runs_for(time: std::time::Duration) -> String {
+    let now = "local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end";
+    format!("{now} local till = now() + {} while now() < till do for i = 1, 20000 do end end ", time.as_secs_f64())
+}
+
 /// The line after each line that is `field`, in the text of a reply.
 pub(crate) fn values_of<'r>(reply: &'r str, field: &str) -> Vec<&'r str> {
     let lines: Vec<&str> = reply.lines().collect();

@@ -50,6 +50,12 @@ fn read(name: &[u8], txn: &Txn<'_>, model: &MemoryStore, rng: &mut Rng) {
             (scanned(limit, |visit| txn.scan_stored(prefix, from, visit)), txn.take_restored()),
             (forwards(), 0)
         ),
+        5 if from.starts_with(prefix) => {
+            let end = [prefix, &[1, 7]].concat();
+            let mut before_end = forwards();
+            before_end.retain(|(path, _)| *path < end);
+            assert_eq!(scanned(limit, |visit| txn.scan_between(prefix, from..&end[..], visit)), before_end);
+        }
         3 | 4 => assert_eq!(
             scanned(limit, |visit| txn.scan_back(prefix, before, visit)),
             scanned(limit, |visit| model.scan_back(prefix, before, visit))
@@ -185,6 +191,23 @@ fn dirty_records_are_evicted_only_after_their_checkpoint_has_ended() {
     assert_eq!(evicted(table), 1_000);
     table.end_checkpoint();
     assert_eq!(evicted(table), 0);
+}
+
+#[test]
+fn page_of_a_scan_does_not_walk_the_markers_beyond_it() {
+    let (store, mut table) = with_stored_cells(5_000);
+    table.get_mut().forget(partition());
+    let txn = Txn::new(&store, &table);
+    // Each lookup of an absent record leaves a marker.
+    (0..5_000).for_each(|number| assert_eq!(txn.get(&[&cell(number)[..], b"absent"].concat()), Ok(None)));
+    let steps = |scan: &dyn Fn(&mut Visit<'_>) -> Result<(), StoreError>| {
+        crate::store::scan::TREE_STEPS.set(0);
+        assert_eq!(scanned(10, scan).len(), 10);
+        crate::store::scan::TREE_STEPS.get()
+    };
+    assert!(steps(&|visit| txn.scan(TABLE, &cell(100), visit)) < 50);
+    assert!(steps(&|visit| txn.scan_back(TABLE, Some(&cell(4_000)), visit)) < 50);
+    assert!(steps(&|visit| txn.scan_stored(TABLE, &cell(100), visit)) < 50);
 }
 
 #[test]

@@ -171,6 +171,8 @@ fn scrub(node: &Node) -> Reply {
         ("under-way", Reply::Integer(read.is_some().into())),
         ("partitions-read", number(read.unwrap_or(PARTITIONS.into()))),
         ("partitions", number(PARTITIONS.into())),
+        ("keys-read", number(node.memory.keys().saturating_sub(node.storage.scrubs.keys_left()))),
+        ("keys", number(node.memory.keys())),
     ])
 }
 

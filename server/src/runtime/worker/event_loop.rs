@@ -318,6 +318,7 @@ impl WorkerRef {
         worker.node.peers.counters.waiting_bytes.add(worker.waiting_bytes.wrapping_sub(before_bytes));
         worker.node.membership.zone_lags.note(worker.index, core.zone_lag(now_ms));
         worker.node.storage.scrubs.set_position(worker.index, core.scrubs());
+        worker.node.storage.scrubs.set_keys_left(worker.index, core.unscrubbed_keys());
     }
 }
 

@@ -76,6 +76,12 @@ fn a_rolling_upgrade_from_0_4_loses_no_acknowledged_write() {
     upgrade_under_load(Release::V0_4);
 }
 
+#[test]
+#[ignore = "releases: needs their builds"]
+fn a_rolling_upgrade_from_0_5_loses_no_acknowledged_write() {
+    upgrade_under_load(Release::V0_5);
+}
+
 #[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 fn upgrade_under_load(release: Release) {
     let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
@@ -140,6 +146,7 @@ fn upgrade_under_load(release: Release) {
         }
     }
     assert_eq!(nodes[0].client().call(&["SADD", "long", &long]), "1");
+    assert_eq!(nodes[0].client().info("one_slot"), "0", "an upgrade moves no key");
 }
 
 #[test]
