@@ -8,6 +8,7 @@ mod clock;
 mod conflict_index;
 mod coordinate;
 mod cross_partition;
+mod dormant;
 mod durability;
 mod eviction;
 mod features;
@@ -48,6 +49,7 @@ use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::{
     Attempts, Caller, Handovers, Hedges, OldRoute, PendingRequest, Pipelines, Queue, SentWrites, WriteBack,
 };
+use crate::core::dormant::DORMANT_ROUNDS;
 use crate::core::durability::Deferred;
 use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
@@ -105,6 +107,8 @@ pub struct Core {
     view_count: u64,
     /// Whether the view has this node as the only member, and as the owner of every partition.
     is_only_node: bool,
+    /// See [`Core::set_only_partition`].
+    only_partition: Option<PartitionId>,
     /// See [`Core::set_moves_keys`].
     moves_keys: bool,
     /// See [`Core::send_patches`].
@@ -236,6 +240,7 @@ impl Core {
             view: None,
             view_count: 0,
             is_only_node: false,
+            only_partition: None,
             moves_keys: false,
             sends_patches: false,
             deferred_patches: BTreeMap::new(),
@@ -358,6 +363,8 @@ impl Core {
             Event::Peer(_, message) => Some(message.partition()),
             _ => None,
         };
+        // A slice takes longer than its pause. If any event could begin the next one, each would wait for a slice of its own.
+        let may_apply_slice = matches!(event, Event::Due | Event::Tick | Event::Flushed(_));
         match event {
             Event::Client(id, request) => {
                 self.on_request(turn, Caller::Answer(Origin::Client(id)), Box::new(request), None);
@@ -380,7 +387,9 @@ impl Core {
             self.send_hedges(turn);
             self.send_streams(turn);
             self.sweep_next(turn);
-            self.apply_ready(turn);
+            if may_apply_slice {
+                self.apply_ready(turn);
+            }
             only_partition = None;
         }
         self.end_event(turn, only_partition);
@@ -518,7 +527,14 @@ impl Core {
         self.ticks_without_flush += u64::from(!self.awaiting_flush.is_empty());
         let mut due = std::mem::take(&mut self.partitions_to_sync);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
-        due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
+        let round = self.tick_count / TICKS_PER_ROUND;
+        for partition in in_turn.filter_map(PartitionId::new) {
+            let has_rare_round =
+                (round + u64::from(partition.number()) / TICKS_PER_ROUND).is_multiple_of(DORMANT_ROUNDS);
+            if self.has_partition(partition) && (has_rare_round || !self.is_dormant(partition)) {
+                due.insert(partition);
+            }
+        }
         for partition in due {
             self.sync_partition(turn, partition);
             self.prune_conflict_index(turn, partition);

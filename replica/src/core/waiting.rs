@@ -23,13 +23,13 @@ const REPORT_AFTER_MS: u64 = 200;
 /// The most held deltas whose arrival a core remembers. Older ones are reported as waiting, and not acknowledged later.
 const MAX_ARRIVALS: usize = 32_768;
 /// One slice of a step applies this many times the size of a page.
-const PAGES_PER_SLICE: usize = 4;
+const PAGES_PER_SLICE: usize = 2;
 /// The least size that a piece counts for in a slice, as a share of a page.
 const MAX_PIECES_PER_PAGE: usize = 256;
 /// The pause between two slices, which leaves time for clients.
 const SLICE_PAUSE_MS: u64 = 1;
 /// After this many slices, the next waits for the disk, which bounds the edits in memory.
-const SLICES_PER_FLUSH: u64 = 16;
+const SLICES_PER_FLUSH: u64 = 32;
 /// The default limit on the size of a core's held deltas.
 const HELD_LIMIT_BYTES: u64 = 256 * 1024 * 1024;
 

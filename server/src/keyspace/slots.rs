@@ -260,6 +260,11 @@ impl Slots {
         partition == PartitionId::of_slot(ONLY_SLOT) && self.has_default_slot()
     }
 
+    /// Returns the partition of all keys, if they are in one.
+    pub(crate) fn only_partition(&self) -> Option<PartitionId> {
+        (self.are_one() && !self.is_in_transit()).then(|| PartitionId::of_slot(ONLY_SLOT))
+    }
+
     /// Returns the number of partitions that can hold keys. They are numbered from 0.
     #[must_use]
     pub fn partitions(&self) -> u16 {

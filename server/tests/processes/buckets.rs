@@ -2,13 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
-use crate::support::{Process, in_memory, three_nodes};
+use crate::support::{Process, in_memory, three_spread_nodes};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
     assert_eq!(a.run("DOT.BUCKET SET all: W 3 STRICT"), "OK");
     assert_eq!(a.run("DOT.BUCKET SET all:but: W 1 R 1 TIMEOUT 500 MONOTONIC"), "OK");
@@ -43,7 +43,7 @@ fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
 #[ignore = "long: needs an optimized server"]
 fn concurrent_bucket_settings_merge_to_the_strictest_until_overwritten() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
     a.run("DOT.FAULT CUT a");
     b.until("INFO Dotted", |info| info.contains("\r\nalive:b,c\r\n") || info.contains("\r\nalive:c,b\r\n"));

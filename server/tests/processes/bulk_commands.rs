@@ -1,6 +1,6 @@
 //! Trims of most elements and copies of collections give the replies of Redis, also after a kill and on every replica.
 
-use crate::support::{Client, Process, Redis, three_nodes, until_synced};
+use crate::support::{Client, Process, Redis, three_spread_nodes, until_synced};
 
 /// Enough for a trim as one event, and for several pages of a copy.
 const ELEMENTS: usize = 5_000;
@@ -93,7 +93,7 @@ fn trims_and_copies_of_large_collections_equal_those_of_redis() {
     node.kill();
     assert_same(contents(&mut Process::serve(&data.path().join("alone"), &[]).client()), &expected);
 
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     assert_same(run_cases(&mut nodes[1].client()), &replies);
     until_synced(&nodes.each_ref());
     let mut client = nodes[2].client();

@@ -223,7 +223,7 @@ fn blocked_reader_is_woken_by_a_write_at_a_node_that_shares_no_partition_with_it
 #[ignore = "long: needs an optimized server"]
 fn cursor_continues_on_another_node_after_a_kill_and_a_feed_waits_for_every_member() {
     let data = tempfile::tempdir().unwrap();
-    let [mut a, b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| vec!["--faults"]);
+    let [mut a, b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| vec!["--spread-keys", "--faults"]);
     let mut consumer = Consumer::new("n:");
     a.client().run_all("DOT.BUCKET SET n: FEED 1h; MSET n:1 v n:2 v");
     assert_eq!(consumer.read(&mut a.client()), "1 2");
@@ -346,7 +346,7 @@ fn write_at_random(ports: &std::path::Path, is_over: &AtomicBool) {
 #[ignore = "scenarios: needs redis-py and redis-server"]
 fn redis_py_mirrors_a_bucket_while_nodes_are_killed_cut_off_and_replaced() {
     let data = tempfile::tempdir().unwrap();
-    let mut nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--faults"]);
+    let mut nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--spread-keys", "--faults"]);
     let (redis, control) = (Redis::start_with_password("redis-server", data.path(), None), data.path().join("ports"));
     let announce = |nodes: &[Process], more: &str| {
         let ports: Vec<_> = nodes.iter().map(|node| node.address.rsplit(':').next().unwrap()).collect();

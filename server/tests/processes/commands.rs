@@ -8,7 +8,7 @@ mod keys;
 mod replicas;
 mod transactions;
 
-use crate::support::{Client, Process, three_nodes};
+use crate::support::{Client, Process, three_spread_nodes};
 
 /// Three nodes that hold everything.
 struct ThreeNodes {
@@ -19,7 +19,7 @@ struct ThreeNodes {
 impl ThreeNodes {
     fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
-        Self { nodes: three_nodes(data.path()), _data: data }
+        Self { nodes: three_spread_nodes(data.path()), _data: data }
     }
 
     fn client(&self, at: usize) -> Client {

@@ -1,6 +1,6 @@
 //! DOT.COUNT and DOT.MAPREDUCE: every key once, wherever it is, from any node.
 
-use crate::support::{Process, three_nodes};
+use crate::support::{Process, three_spread_nodes};
 
 fn fill(client: &mut crate::support::Client) {
     for n in 0..400 {
@@ -16,7 +16,7 @@ fn fill(client: &mut crate::support::Client) {
 #[ignore = "long: needs an optimized server"]
 fn dot_count_and_mapreduce_visit_each_key_once_from_any_node() {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     fill(&mut nodes[0].client());
     for node in &nodes {
         let mut client = node.client();
@@ -90,7 +90,7 @@ fn mapreduce_yields_to_other_clients_and_stops_when_its_client_disconnects() {
 #[ignore = "long: needs an optimized server"]
 fn receipt_of_a_keyspace_scan_lists_each_live_owner_once() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, _b, mut c] = three_nodes(data.path());
+    let [a, _b, mut c] = three_spread_nodes(data.path());
     let mut client = a.client();
     let mut names = |wanted: &[&str]| {
         for command in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 10000", "DOT.COUNT"] {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::support::{Process, Restartable, request, three_nodes};
+use crate::support::{Process, Restartable, request, three_spread_nodes};
 
 #[test]
 fn counts_include_other_nodes_and_a_message_follows_earlier_writes() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, c] = three_nodes(data.path());
+    let [a, b, c] = three_spread_nodes(data.path());
     let [mut publisher, mut near, mut reader, mut far] = [&a, &a, &b, &c].map(Process::client);
     near.run("SUBSCRIBE news");
     far.run("SUBSCRIBE news");
@@ -27,7 +27,7 @@ fn counts_include_other_nodes_and_a_message_follows_earlier_writes() {
 #[test]
 fn pop_does_not_pass_a_client_that_is_blocked_at_another_node() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, _c] = three_nodes(data.path());
+    let [a, b, _c] = three_spread_nodes(data.path());
     let [mut blocked, mut other] = [&a, &b].map(Process::client);
     for number in 0..6 {
         blocked.send(&request(&["BLPOP", &format!("q{number}"), "0"]));
@@ -45,7 +45,7 @@ fn pop_does_not_pass_a_client_that_is_blocked_at_another_node() {
 #[test]
 fn adding_an_existing_member_aborts_no_watcher() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, _c] = three_nodes(data.path());
+    let [a, b, _c] = three_spread_nodes(data.path());
     let [mut watcher, mut other] = [&a, &b].map(Process::client);
     other.run("SADD s old");
     for (member, commits) in [("old", true), ("new", false)] {
@@ -58,7 +58,7 @@ fn adding_an_existing_member_aborts_no_watcher() {
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn blocked_commands_outlive_a_frozen_node() {
-    let cluster = Restartable::start(&[]);
+    let cluster = Restartable::start(&["--spread-keys"]);
     let mut workers = [(); 12].map(|()| cluster.nodes[0].client());
     cluster.nodes[2].signal("STOP");
     for (number, worker) in workers.iter_mut().enumerate() {
@@ -75,7 +75,7 @@ fn blocked_commands_outlive_a_frozen_node() {
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn renames_of_a_killed_node_are_completed_once_or_undone() {
     let data = tempfile::tempdir().expect("a directory");
-    let [mut a, b, _c] = three_nodes(data.path());
+    let [mut a, b, _c] = three_spread_nodes(data.path());
     let mut reader = b.client();
     let mut clients = [(); 24].map(|()| a.client());
     for number in 0..clients.len() {

@@ -86,7 +86,7 @@ fn pipelined_cross_slot_calls_on_the_general_route_share_syncs() {
 #[ignore = "long: needs an optimized server"]
 fn pipelined_reads_of_a_busy_key_never_go_back() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--durability", "interval", "--timeout-ms", "20000"]);
+    let nodes = three_nodes_with(data.path(), &["--spread-keys", "--durability", "interval", "--timeout-ms", "20000"]);
     until_synced(&nodes.each_ref());
     nodes[0].client().run("DOT.WITH W 3 INCR n");
     // Reads that are suddenly slow are hedged.
@@ -113,7 +113,7 @@ fn pipelined_reads_of_a_busy_key_never_go_back() {
 #[ignore = "long: needs an optimized server"]
 fn pipelined_commands_start_without_waiting_for_replies_and_a_message_follows_its_write() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--durability", "interval"]);
+    let nodes = three_nodes_with(data.path(), &["--spread-keys", "--durability", "interval"]);
     until_synced(&nodes.each_ref());
     let [mut client, mut observer, mut subscriber] = [(); 3].map(|()| nodes[0].client());
     subscriber.run("SUBSCRIBE news");

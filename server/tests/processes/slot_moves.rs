@@ -9,8 +9,8 @@ use client::{Options, Status};
 
 use crate::device_sync::{HTTP, TIMEOUT, open, until, url};
 use crate::support::{
-    Client, Process, Restartable, chained_nodes, dotted, in_memory, request, sibling_values, stdout_of, three_nodes,
-    three_nodes_with, until_synced, values_of,
+    Client, Process, Restartable, chained_nodes, dotted, in_memory, request, sibling_values, stdout_of,
+    three_nodes_with, three_spread_nodes, until_synced, values_of,
 };
 
 const TWO_KEYS: &str = "EVAL redis.call('incr',KEYS[1])return(redis.call('rpush',KEYS[2],1)) 2";
@@ -34,7 +34,7 @@ pub(crate) fn cut_off(node: &Process, name: &str, other: &Process) {
 #[ignore = "long: needs an optimized server"]
 fn every_type_keeps_its_siblings_ttls_and_groups_through_moves_there_and_back() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
     let long: Vec<String> =
         ["RPUSH", "x:list"].map(str::to_owned).into_iter().chain((0..2_500).map(|n| n.to_string())).collect();
@@ -74,7 +74,7 @@ fn every_type_keeps_its_siblings_ttls_and_groups_through_moves_there_and_back() 
 #[ignore = "long: needs an optimized server"]
 fn clients_of_every_node_wait_for_a_move_and_lose_no_write() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let is_done = AtomicBool::new(false);
     let mut blocked =
         ["BLPOP q:list 0", "XREAD BLOCK 0 STREAMS q:log 0", "BLMOVE q:{a}1 q:{a}2 LEFT LEFT 0"].map(|command| {
@@ -112,7 +112,7 @@ fn clients_of_every_node_wait_for_a_move_and_lose_no_write() {
 fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_repeated() {
     const KEYS: usize = 6_000;
     let data = tempfile::tempdir().unwrap();
-    let mut nodes = three_nodes(data.path());
+    let mut nodes = three_spread_nodes(data.path());
     fill(&mut nodes[0].client(), KEYS);
     for (victim, name, change) in [(0, "a", "GATHER"), (2, "c", "SPREAD")] {
         let mut driver = nodes[0].client();
@@ -141,7 +141,7 @@ fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_r
 #[ignore = "long: needs an optimized server"]
 fn majority_moves_keys_and_the_writes_of_a_netsplit_follow() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--faults"]);
+    let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--spread-keys", "--faults"]);
     let [mut a, mut b] = [nodes[0].client(), nodes[1].client()];
     cut_off(&nodes[0], "a", &nodes[1]);
     // It owns three quarters of these, and stands in for the others.
@@ -163,7 +163,7 @@ fn majority_moves_keys_and_the_writes_of_a_netsplit_follow() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
-    let mut cluster = Restartable::start(&[]);
+    let mut cluster = Restartable::start(&["--spread-keys"]);
     let data = cluster.data_of(2);
     let copy = data.with_extension("copy");
     cluster.stop(2);
@@ -186,7 +186,7 @@ fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn removals_of_a_node_that_misses_two_moves_follow_after_its_restart() {
-    let mut cluster = Restartable::start(&["--faults"]);
+    let mut cluster = Restartable::start(&["--spread-keys", "--faults"]);
     let [mut a, mut b, _] = cluster.nodes.each_ref().map(Process::client);
     let each = |command: &str| (0..12).map(|n| command.replace('#', &n.to_string())).collect::<Vec<_>>().join("; ");
     a.run_all(&each("SET k:early:# v; SET k:gone:# v; RPUSH k:jobs:# 1 2; INCRBY k:n:# 5"));
@@ -220,7 +220,7 @@ fn removals_of_a_node_that_misses_two_moves_follow_after_its_restart() {
 #[ignore = "long: needs an optimized server"]
 fn late_increment_expires_with_its_counter() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
     a.run("DOT.WITH W 3 INCR n");
     cut_off(&nodes[0], "a", &nodes[1]);
@@ -233,7 +233,7 @@ fn late_increment_expires_with_its_counter() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn keys_are_listed_and_counted_while_a_node_that_missed_their_move_returns() {
-    let mut cluster = Restartable::start(&[]);
+    let mut cluster = Restartable::start(&["--spread-keys"]);
     let mut client = cluster.nodes[1].client();
     assert_eq!(client.run("DOT.SLOTS GATHER PREFIX k:"), "OK");
     fill(&mut client, 500);
@@ -252,7 +252,7 @@ fn keys_are_listed_and_counted_while_a_node_that_missed_their_move_returns() {
 #[ignore = "long: needs an optimized server"]
 fn scripts_moves_and_watched_transactions_gather_their_keys_and_run_once() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
     a.run_all("SET other:1 1; RPUSH waiting job; SET stock:1 5; RPUSH from:1 x; SELECT 2; SET only 1; SELECT 0");
     assert_eq!(b.run(&format!("{TWO_KEYS} bull:id bull:wait")), "1");
@@ -278,7 +278,7 @@ fn scripts_moves_and_watched_transactions_gather_their_keys_and_run_once() {
 #[ignore = "long: needs an optimized server"]
 fn crossslot_names_the_command_that_fixes_it_and_why_it_was_not_run() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--auto-slot-max-bytes", "10kb"]);
+    let nodes = three_nodes_with(data.path(), &["--spread-keys", "--auto-slot-max-bytes", "10kb"]);
     let mut client = nodes[0].client();
     fill(&mut client, 1_000);
     let script = format!("{TWO_KEYS} k:1 queue:1");
@@ -371,7 +371,7 @@ fn rules_survive_a_restart_and_a_backup() {
 #[ignore = "long: needs an optimized server"]
 fn devices_go_on_syncing_a_document_that_moves() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &HTTP);
+    let nodes = three_nodes_with(data.path(), &[&HTTP[..], &["--spread-keys"]].concat());
     let (ann, hers) = open(&data.path().join("ann"), Options::new([url(&nodes[0])]), "list");
     let (_bob, his) = open(&data.path().join("bob"), Options::new([url(&nodes[2])]), "list");
     for (round, change) in ["GATHER ALL", "SPREAD ALL"].into_iter().enumerate() {

@@ -77,7 +77,7 @@ fn bank_that_one_node_saves_under_load_adds_up_with_every_engine() {
 #[ignore = "needs redis-server"]
 fn bank_in_one_slot_adds_up_in_the_save_of_a_cluster_with_a_node_down() {
     let data = tempfile::tempdir().unwrap();
-    let mut nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| Vec::new());
+    let mut nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--spread-keys"]);
     nodes[3].kill();
     nodes[..3].iter().for_each(|node| drop(node.client().until("DOT.LAYOUT SHOW", |shown| shown.contains("alive\n0"))));
     with_bank(&nodes[0], "{bank}", || nodes[..3].iter().for_each(|node| assert_eq!(node.client().run("SAVE"), "OK")));

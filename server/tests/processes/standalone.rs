@@ -39,7 +39,7 @@ fn transfers_between_slots_are_atomic_for_readers_and_across_a_kill() {
 #[ignore = "long: needs an optimized server"]
 fn first_join_logs_the_key_prefixes_used_in_cross_slot_commands() {
     let data = tempfile::tempdir().expect("a directory");
-    let first = Process::serve(&data.path().join("a"), &["--name", "a"]);
+    let first = Process::serve(&data.path().join("a"), &["--name", "a", "--spread-keys"]);
     assert_eq!(first.client().run_all("RPUSH jobs:new x; BLMOVE jobs:new jobs:busy LEFT LEFT 0"), "1; x");
     let _second = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &first.peer_address()]);
     first.until_logged("prefixes \"jobs:\"");

@@ -6,7 +6,9 @@ mod ports;
 mod process;
 mod redis_server;
 
-pub(crate) use self::cluster::{Restartable, chained_nodes, three_nodes, three_nodes_with, until_synced};
+pub(crate) use self::cluster::{
+    Restartable, chained_nodes, three_nodes, three_nodes_with, three_spread_nodes, until_synced,
+};
 pub(crate) use self::http::{Http, Response};
 pub(crate) use self::ports::{free_address, three_free_ports};
 pub(crate) use self::process::{

@@ -247,6 +247,9 @@ impl Core {
 
     /// Claims the routes that this node coordinates before a write has to wait for that.
     pub(in crate::core) fn claim_ahead(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
+        if self.is_unused(partition) {
+            return;
+        }
         for route in [false, view.has_zones()].map(|is_in_zone| route_of(partition, is_in_zone)) {
             if !self.handovers.holds(route)
                 && view.next_hop(route) == Some(self.me.node)

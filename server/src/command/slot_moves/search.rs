@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::command::slot_moves::ledger::Scope;
 use crate::command::slot_moves::transfer::{Failed, Mover};
+use crate::keyspace::slots::rules::ONLY_SLOT;
 use crate::node::Node;
 
 /// The number of partitions that are searched at once, and of transfers. Those of a gather all go to one worker, which also serves clients.
@@ -22,7 +23,7 @@ const SMALL_SEARCH_EVENTS: u64 = 32;
 /// The most keys of a transfer, and the number of small transfers that a full one counts as.
 const TRANSFER_KEYS: usize = 128;
 const FULL_WEIGHT: usize = 2;
-/// After this many keys, batches go one at a time, with pauses. A client's own fetch takes six requests, and each could wait for a batch.
+/// After this many keys, batches go one or two at a time, with pauses. A client's own fetch takes six requests, and each could wait for a batch.
 const UNPACED_KEYS: usize = 5_000;
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// The size of the names that are collected before they are moved, so that each of a thousand targets gets a batch.
@@ -125,7 +126,14 @@ impl<'n> Searcher<'n> {
     async fn transfer(&self, source: PartitionId, target: PartitionId, names: Vec<ByteString>) -> Result<(), Failed> {
         for names in names.chunks(TRANSFER_KEYS) {
             let is_paced = self.keys.fetch_add(names.len(), Ordering::Relaxed) >= UNPACED_KEYS;
-            let weight = if is_paced { TRANSFERS_AT_ONCE } else { (FULL_WEIGHT * names.len()).div_ceil(TRANSFER_KEYS) };
+            let weight = if !is_paced {
+                (FULL_WEIGHT * names.len()).div_ceil(TRANSFER_KEYS)
+            } else if target == PartitionId::of_slot(ONLY_SLOT) {
+                TRANSFERS_AT_ONCE
+            } else {
+                // A batch mostly waits for disks. The targets of a spread differ, so two overlap well.
+                TRANSFERS_AT_ONCE / 2
+            };
             let _permit = self.transfers.acquire_many(weight as u32).await;
             let began = Instant::now();
             self.mover.transfer(source, target, names).await?;

@@ -293,6 +293,7 @@ impl WorkerRef {
         {
             let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node, share) });
+            core.set_only_partition(worker.node.slots.only_partition());
             core.set_waiting_limit(waiting_limit_bytes(&worker.node, share));
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
             disk.limit_memory(core, cache_bytes(&worker.node, share));

@@ -1,8 +1,7 @@
 //! Derives the replica core's settings from the node's configuration.
 
-use replica::{PartitionId, RetryPolicy, Settings};
+use replica::{RetryPolicy, Settings};
 
-use crate::keyspace::slots::rules::ONLY_SLOT;
 use crate::node::mailbox::worker_of;
 use crate::node::{Node, budget};
 use crate::os::memory::{available_bytes, set_frugal};
@@ -28,8 +27,8 @@ impl Share {
     /// Spread keys load all workers alike. Gathered ones are on one worker, which gets most of each limit.
     pub(super) fn of_worker(node: &Node, worker: usize) -> Self {
         let equal = 1.0 / node.workers() as f64;
-        if node.slots.are_one() && !node.slots.is_in_transit() {
-            let has_keys = worker == worker_of(PartitionId::of_slot(ONLY_SLOT), node.workers());
+        if let Some(partition) = node.slots.only_partition() {
+            let has_keys = worker == worker_of(partition, node.workers());
             return Self(if has_keys { 1.0 } else { Self::EQUAL_PART * equal });
         }
         match node.memory.share_of_keys(worker) {

@@ -228,7 +228,7 @@ fn runtime_error_in_a_transaction_does_not_abort_its_other_commands() {
 #[ignore = "long: needs an optimized server"]
 fn sort_by_and_get_read_other_slots_in_a_transaction() {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = crate::support::three_nodes(data.path());
+    let nodes = crate::support::three_spread_nodes(data.path());
     let mut client = nodes[0].client();
     for command in ["RPUSH ids 3 1 2", "MSET w1 30 w2 20 w3 10", "MULTI", "SORT ids BY w* GET w* GET #", "GET w1"] {
         client.run(command);

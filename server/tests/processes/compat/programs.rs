@@ -1,6 +1,6 @@
 //! Programs that follow the manual of an earlier release.
 
-use crate::support::{Client, Process, chained_nodes, dotted, in_memory, logged_in, stdout_of, three_nodes};
+use crate::support::{Client, Process, chained_nodes, dotted, in_memory, logged_in, stdout_of, three_spread_nodes};
 
 const INCREMENT: &str = "return redis.call('INCR', KEYS[1])";
 
@@ -22,7 +22,7 @@ fn is_gathered(node: &Process, prefix: &str) -> bool {
 #[ignore = "long: needs an optimized server"]
 fn transaction_of_one_key_scripts_runs_slot_by_slot_on_four_nodes() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| Vec::new());
+    let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--spread-keys"]);
     let mut client = nodes[0].client();
     client.run("SELECT 3");
     assert_eq!(pipeline_of_scripts(&mut client, "limit", "EXEC"), "1 1 2 1 2 1");
@@ -44,7 +44,7 @@ fn transaction_of_one_key_scripts_runs_slot_by_slot_on_four_nodes() {
 #[ignore = "long: needs an optimized server"]
 fn transaction_of_one_key_scripts_gathers_its_keys_if_it_can_and_runs_in_any_case() {
     let data = tempfile::tempdir().unwrap();
-    let [a, b, c] = three_nodes(data.path());
+    let [a, b, c] = three_spread_nodes(data.path());
     let mut admin = a.client();
     assert_eq!(pipeline_of_scripts(&mut admin, "free", "EXEC"), "1 1 2 1 2 1");
     assert!(is_gathered(&a, "free"));

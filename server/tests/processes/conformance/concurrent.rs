@@ -262,24 +262,28 @@ fn check<const N: usize>(names: [&str; N], flags: &[&str], rounds: &[Slots]) {
 
 #[test]
 #[ignore = "needs redis-server-8"]
-fn three_nodes_answer_as_one_redis() {
-    check(["a", "b", "c"], &[], &[Slots::One, Slots::Several, Slots::Batches, Slots::Gathered]);
+fn three_nodes_with_spread_keys_answer_as_one_redis() {
+    check(["a", "b", "c"], &["--spread-keys"], &[Slots::One, Slots::Several, Slots::Batches, Slots::Gathered]);
 }
 
 #[test]
 #[ignore = "scenarios: needs redis-server-8"]
 fn five_nodes_answer_as_one_redis() {
-    check(["a", "b", "c", "d", "e"], &[], &[Slots::One, Slots::Several, Slots::Batches]);
+    check(["a", "b", "c", "d", "e"], &["--spread-keys"], &[Slots::One, Slots::Several, Slots::Batches]);
 }
 
 #[test]
 #[ignore = "scenarios: needs redis-server-8"]
 fn four_nodes_with_terms_answer_as_one_redis() {
-    check(["a", "b", "c", "d"], &["--conditional-quorum", "1"], &[Slots::One, Slots::Several, Slots::Batches]);
+    check(
+        ["a", "b", "c", "d"],
+        &["--spread-keys", "--conditional-quorum", "1"],
+        &[Slots::One, Slots::Several, Slots::Batches],
+    );
 }
 
 #[test]
 #[ignore = "needs redis-server-8"]
-fn three_nodes_with_one_slot_order_all_keys_as_one_redis() {
-    check(["a", "b", "c"], &["--one-slot"], &[Slots::Any]);
+fn three_nodes_order_all_keys_as_one_redis() {
+    check(["a", "b", "c"], &[], &[Slots::Any]);
 }

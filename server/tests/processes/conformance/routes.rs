@@ -90,7 +90,7 @@ fn direct_route_matches_the_general_one_and_its_log_survives_a_kill() {
 #[test]
 fn short_route_on_three_nodes_matches_the_general_one() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--one-slot", "--workers", "2", "--timeout-ms", "15000"]);
+    let nodes = three_nodes_with(data.path(), &["--workers", "2", "--timeout-ms", "15000"]);
     let reference = in_memory(&["--one-slot"]);
     for seed in seeds::range(6) {
         assert_same_replies(seed, &nodes[seed as usize % 3], &reference);

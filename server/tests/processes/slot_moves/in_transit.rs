@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{cut_off, fill};
-use crate::support::{Client, Process, request, three_nodes, three_nodes_with, until_synced, values_of};
+use crate::support::{Client, Process, request, three_nodes_with, three_spread_nodes, until_synced, values_of};
 
 const KEYS: usize = 4_000;
 
@@ -38,7 +38,7 @@ fn scan(client: &mut Client) -> BTreeSet<String> {
 #[ignore = "long: needs an optimized server"]
 fn counts_scans_scripts_and_feeds_are_right_and_do_not_wait_for_the_end() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let mut client = nodes[2].client();
     fill(&mut client, KEYS - 3);
     // The batches of one key move one after the other. So these 300 keep the move going for long, and cost a scan nothing.
@@ -69,7 +69,7 @@ fn counts_scans_scripts_and_feeds_are_right_and_do_not_wait_for_the_end() {
 #[ignore = "long: needs an optimized server"]
 fn move_is_undone_half_way_with_a_node_down_and_a_flush_leaves_nothing() {
     let data = tempfile::tempdir().unwrap();
-    let mut nodes = three_nodes(data.path());
+    let mut nodes = three_spread_nodes(data.path());
     let mut client = nodes[0].client();
     let increments: Vec<_> = (0..KEYS).map(|n| vec!["INCR".to_owned(), format!("k:{n}")]).collect();
     client.pipeline(&increments);
@@ -91,7 +91,7 @@ fn move_is_undone_half_way_with_a_node_down_and_a_flush_leaves_nothing() {
 #[ignore = "long: needs an optimized server"]
 fn node_that_is_cut_off_during_a_move_goes_on_serving_and_nothing_is_doubled() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
     fill(&mut a, KEYS);
     let each = |command: &str| (0..40).map(|n| command.replace('#', &n.to_string())).collect::<Vec<_>>().join("; ");
@@ -115,7 +115,7 @@ fn node_that_is_cut_off_during_a_move_goes_on_serving_and_nothing_is_doubled() {
 #[ignore = "long: needs an optimized server"]
 fn move_in_a_full_cache_evicts_nothing() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--maxmemory-policy", "allkeys-lru"]);
+    let nodes = three_nodes_with(data.path(), &["--spread-keys", "--maxmemory-policy", "allkeys-lru"]);
     let mut client = nodes[0].client();
     let value = "v".repeat(20_000);
     for n in 0..200 {

@@ -11,6 +11,11 @@ pub(crate) fn three_nodes(data: &Path) -> [Process; 3] {
     three_nodes_with(data, &[])
 }
 
+/// [`three_nodes`] whose keys are spread over all slots, as those of a larger cluster are.
+pub(crate) fn three_spread_nodes(data: &Path) -> [Process; 3] {
+    three_nodes_with(data, &["--spread-keys"])
+}
+
 /// [`three_nodes`], each with these flags.
 pub(crate) fn three_nodes_with(data: &Path, flags: &[&str]) -> [Process; 3] {
     let a = Process::serve(&data.join("a"), &[&["--name", "a"], flags].concat());

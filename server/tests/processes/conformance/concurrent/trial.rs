@@ -22,7 +22,7 @@ pub(super) enum Slots {
     Gathered,
     /// As `Several`, with transactions that run as one batch for each slot. No command needs another slot's result.
     Batches,
-    /// The clients share all keys, which have no tags. That needs `--one-slot`.
+    /// The clients share all keys, which have no tags. That needs one slot for all keys.
     Any,
 }
 
