@@ -5,14 +5,15 @@
 //! is not elected and need not be unique: two claimants leave sibling layouts, as two operators do, and both derive the
 //! same plan from those.
 //!
-//! A node that joins while an owner is unreachable may be its successor. It gets no partitions until that owner returns or is
-//! replaced, so a replacement moves each replica once, and never counts as growth.
+//! While every owner holds every key, a node that joins beside an unreachable one may be its successor. It gets no partitions
+//! until that owner returns or is replaced, so a replacement moves each replica once, and never counts as growth.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
-use crate::id::NodeId;
+use crate::id::{NodeId, PartitionId};
 use crate::layout::detours::Detour;
 use crate::layout::{Layout, PartitionSet, equal_shares};
 use crate::placement::Role;
@@ -46,21 +47,16 @@ impl Cluster {
             && 2 * self.view.alive.len() > self.members.current().count()
     }
 
-    /// Returns the members that an automatic layout gives partitions to: all but one newcomer for each unreachable owner.
+    /// Returns the members that an automatic layout gives partitions to: all but the possible successors.
     pub(super) fn automatic_owners(&self) -> BTreeSet<NodeId> {
         let members = &self.members;
-        let has_layout = members.layouts.iter().len() > 0;
-        let roles = members.decided();
-        let mut owners = BTreeSet::new();
-        let mut newcomers = Vec::new();
-        for (node, member) in members.current() {
-            // Without a layout every member has a role.
-            let is_owner = if has_layout { roles.contains_key(node) } else { member.filled != PartitionSet::none() };
-            if is_owner {
-                owners.insert(*node);
-            } else {
-                newcomers.push(*node);
-            }
+        let mut owners = self.present_owners();
+        let newcomers: Vec<NodeId> =
+            members.current().map(|(node, _)| *node).filter(|node| !owners.contains(node)).collect();
+        // A larger cluster gains a third live copy of some partitions from any new node.
+        if owners.len() > usize::from(members.replicas()) {
+            owners.extend(newcomers);
+            return owners;
         }
         let is_reachable = |node: &&NodeId| {
             self.view.alive.contains(node) || matches!(self.view.detours.get(node), Some(Detour::Through(..)))
@@ -71,6 +67,24 @@ impl Cluster {
         let admitted = newcomers.len().saturating_sub(unreachable).max(missing_replicas);
         owners.extend(newcomers.into_iter().take(admitted));
         owners
+    }
+
+    /// Returns the members that own partitions, apart from those that have only just joined.
+    fn present_owners(&self) -> BTreeSet<NodeId> {
+        let members = &self.members;
+        if members.layouts.iter().len() > 0 {
+            return members.decided().into_keys().collect();
+        }
+        // Without a layout a newcomer begins to copy at once, but those that have owned everything still have more.
+        let mut holders = Vec::new();
+        for (node, member) in members.current() {
+            let held = PartitionId::all().filter(|partition| member.filled.contains(*partition)).count();
+            if held > 0 {
+                holders.push((Reverse(held), *node));
+            }
+        }
+        holders.sort_unstable();
+        holders.into_iter().take(usize::from(members.replicas)).map(|(_, node)| node).collect()
     }
 
     fn is_layout_due(&self) -> bool {
@@ -223,16 +237,22 @@ mod tests {
     }
 
     #[test]
-    fn node_that_joins_while_an_owner_is_down_owns_nothing_until_that_returns() {
-        for count in [3, 5] {
-            let mut net = TestNetwork::of(count);
-            let before = net.members(0).targets();
-            net.netsplit(|one, _| one == 2);
-            net.join(count, 0);
-            assert_eq!(net.members(0).targets(), before, "it may be the successor");
-            net.netsplit(|_, _| false);
-            assert!(net.owned_by(count.into()) >= 3 * u32::from(PARTITIONS) / u32::from(count + 1));
-        }
+    fn node_that_joins_three_while_one_is_down_owns_nothing_until_that_returns() {
+        let mut net = TestNetwork::of(3);
+        let before = net.members(0).targets();
+        net.netsplit(|one, _| one == 2);
+        net.join(3, 0);
+        assert_eq!(net.members(0).targets(), before, "it may be the successor");
+        net.netsplit(|_, _| false);
+        assert_eq!(net.owned_by(3), 768);
+    }
+
+    #[test]
+    fn node_that_joins_a_larger_cluster_while_one_is_down_gets_its_share() {
+        let mut net = TestNetwork::of(5);
+        net.netsplit(|one, _| one == 2);
+        net.join(5, 0);
+        assert_eq!(net.owned_by(5), 512);
     }
 
     #[test]

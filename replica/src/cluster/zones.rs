@@ -59,7 +59,9 @@ impl Cluster {
         let zone = |node: &NodeId| self.zones.get(node).map_or(DEFAULT_ZONE, |zone| zone);
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
         let owners = self.automatic_owners();
-        owners.iter().for_each(|node| *sizes.entry(zone(node)).or_default() += 1);
+        for node in &owners {
+            *sizes.entry(zone(node)).or_default() += 1;
+        }
         let replicas = self.replicas_per_zone().map_or(self.members.replicas(), |per_zone| {
             let all: usize = sizes.values().map(|size| usize::from(per_zone).min(*size)).sum();
             all.min(MAX_REPLICAS.into()) as u8

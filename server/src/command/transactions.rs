@@ -305,7 +305,9 @@ fn send(
         // Any other works slot by slot. One that only reads is not worth keeping its keys on one core.
         let cannot_split = lasting.has_move || has_script || !watched.is_empty() || policy == REFUSE;
         if cannot_split {
-            lasting.need.into_iter().for_each(|set| node.note_need(&session.user, set));
+            for set in lasting.need {
+                node.note_need(&session.user, set);
+            }
         }
         if cannot_split || (policy == GATHER && resolved.iter().any(|command| command.has(Flags::WRITE))) {
             node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));

@@ -262,7 +262,7 @@ impl Slots {
 
     /// Returns the partition of all keys, if they are in one.
     pub(crate) fn only_partition(&self) -> Option<PartitionId> {
-        (self.are_one() && !self.is_in_transit()).then(|| PartitionId::of_slot(ONLY_SLOT))
+        if self.are_one() && !self.is_in_transit() { Some(PartitionId::of_slot(ONLY_SLOT)) } else { None }
     }
 
     /// Returns the number of partitions that can hold keys. They are numbered from 0.

@@ -17,6 +17,8 @@ use crate::node::default_slot::all_owners_hold_all_keys;
 /// The names of the lists in the cluster metadata, where they survive a restart.
 const PREFIXES: &[u8] = b"cross-slot-prefixes";
 const NEEDS: &[u8] = b"cross-slot-needs";
+/// The needs of a store with the default policy. A node before 0.6.0 would erase the other list once all keys are gathered.
+const DEFAULT_NEEDS: &[u8] = b"all-slot-needs";
 
 /// The sets of keys that must be in one slot for a command to run in a cluster.
 pub(crate) type Need = BTreeSet<KeySet>;
@@ -38,7 +40,10 @@ pub(crate) struct CrossSlotUse {
 impl CrossSlotUse {
     pub(crate) fn apply(&self, decisions: &Decisions) {
         let prefixes = decisions.of(PREFIXES).filter_map(|list| postcard::from_bytes::<Vec<Vec<u8>>>(list).ok());
-        let need = decisions.of(NEEDS).filter_map(|list| postcard::from_bytes::<Need>(list).ok());
+        let need = decisions
+            .of(NEEDS)
+            .chain(decisions.of(DEFAULT_NEEDS))
+            .filter_map(|list| postcard::from_bytes::<Need>(list).ok());
         let recorded = Recorded { prefixes: prefixes.flatten().collect(), need: need.flatten().collect() };
         *self.recorded.write().unwrap_or_else(PoisonError::into_inner) = recorded;
     }
@@ -138,7 +143,7 @@ impl Node {
         self.record(PREFIXES, Some(&list));
     }
 
-    /// Returns what must be added to the record to keep these keys together. It is empty if they share a slot anyway.
+    /// Returns what must be added to the record to keep these keys together. It is empty if no rule can separate them.
     pub(crate) fn unrecorded_need<'k>(&self, keys: impl Iterator<Item = (Namespace, &'k [u8])> + Clone) -> Need {
         let mut need = Need::new();
         let recorded = self.cross_slot.recorded();
@@ -147,8 +152,10 @@ impl Node {
         let is_recorded = |(database, key): &(Namespace, &[u8])| {
             recorded.need.iter().any(|set| set.contains(*database, rules.hashed(key)))
         };
-        // The usual case comes first, because it needs no hash.
-        if keys.clone().all(|key| is_recorded(&key)) || rules.share_slot(keys.clone()) {
+        // Keys whose slots are equal by chance, or which are in different databases, may be separated by a later rule.
+        let mut places = keys.clone().map(|(database, key)| (database, rules.hashed(key)));
+        let first = places.next();
+        if places.all(|place| Some(place) == first) {
             return need;
         }
         for (database, key) in keys.filter(|key| !is_recorded(key)) {
@@ -188,7 +195,7 @@ impl Node {
 
     /// Forgets what commands have needed, once that is gathered.
     pub(crate) fn forget_need(self: &Arc<Self>) {
-        self.record(NEEDS, None);
+        self.edit_need(Need::clear);
     }
 
     pub(crate) fn edit_need(self: &Arc<Self>, edit: impl FnOnce(&mut Need)) {
@@ -197,8 +204,14 @@ impl Node {
             let before = self.cross_slot.recorded_need();
             let mut need = before.clone();
             edit(&mut need);
-            if need != before {
-                let _ = cluster.decide(NEEDS, Some(&encode(&need)), out);
+            if need == before {
+                return;
+            }
+            let is_default = Policy::of(cluster.decisions()) == Policy::Default;
+            let (name, other) = if is_default { (DEFAULT_NEEDS, NEEDS) } else { (NEEDS, DEFAULT_NEEDS) };
+            let value = if need.is_empty() { None } else { Some(encode(&need)) };
+            if cluster.decide(name, value.as_deref(), out).is_ok() && cluster.decisions().of(other).next().is_some() {
+                let _ = cluster.decide(other, None, out);
             }
         });
     }

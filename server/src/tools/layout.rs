@@ -229,13 +229,15 @@ pub(super) fn format_plan(plan: &OwnedFrame) -> String {
 
 /// Describes the spread of the default slot that follows a plan.
 fn format_spread(spread: &OwnedFrame) -> String {
-    let together = match field(spread, "stays-together").as_str() {
-        "" => "no keys stay together".to_owned(),
-        "ALL" => {
-            return "all keys stay in one slot, because a script needs them all: DOT.SLOTS SPREAD ALL ends that\n"
-                .to_owned();
-        }
-        sets => format!("these stay in one slot, as scripts or transactions need: {sets} (DOT.SLOTS SPREAD ends that)"),
+    let sets = field(spread, "stays-together");
+    if sets.starts_with("ALL") {
+        return "all keys stay in one slot, because a script needs them all: DOT.SLOTS SPREAD ALL ends that\n"
+            .to_owned();
+    }
+    let together = if sets.is_empty() {
+        "no keys stay together".to_owned()
+    } else {
+        format!("these stay in one slot, as scripts or transactions need: {sets} (DOT.SLOTS SPREAD ends that)")
     };
     let time = match named(spread, "seconds") {
         Some(OwnedFrame::Integer(seconds @ ..120)) => format!("about {} s", seconds.max(&1)),

@@ -41,10 +41,19 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
     }
     let owners = nodes(layout).iter().filter(|node| number_in(node, "capacity") > 0).count();
     let has_all_keys = owners as i64 <= number_in(layout, "replicas");
-    if let Some(OwnedFrame::Array(together)) = named(&status, "stays-together")
-        && (has_all_keys || field(&status, "due") == "spread")
-    {
-        findings.push(describe_default_slot(together, has_all_keys));
+    if let Some(OwnedFrame::Array(together)) = named(&status, "stays-together") {
+        let text = describe_default_slot(together);
+        if has_all_keys {
+            findings.push(Finding { text, needs_attention: false });
+        } else if field(&status, "due") == "spread" {
+            let text = format!("{text}; the spread begins ten seconds after the new nodes have their partitions");
+            findings.push(Finding { text, needs_attention: true });
+        } else {
+            let text = format!(
+                "{text}; a spread needs more reachable owners than replicas, all on 0.6.0 or later and with auto-slots"
+            );
+            findings.push(Finding { text, needs_attention: true });
+        }
         return findings;
     }
     let is_one_slot = items_in(&status, "gathered").iter().any(|rule| field(rule, "keys") == "ALL");
@@ -68,17 +77,16 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
 }
 
 /// Describes the default slot, and the rules that will outlast it.
-fn describe_default_slot(together: &[OwnedFrame], has_all_keys: bool) -> Finding {
-    let mut text = match has_all_keys {
-        true => "all keys are in one slot, as in one Redis; they spread when there are more nodes than replicas",
-        false => "all keys are still in one slot; they spread once the new nodes have their partitions",
+fn describe_default_slot(together: &[OwnedFrame]) -> String {
+    let text = "all keys are in one slot, as in one Redis, until there are more nodes than replicas";
+    let mut sets = Vec::new();
+    for rule in together {
+        let set = format!("{} {}", field(rule, "keys"), field(rule, "name").escape_debug());
+        sets.push(set.trim_end().to_owned());
     }
-    .to_owned();
-    if !together.is_empty() {
-        let describe =
-            |rule| format!("{} {}", field(rule, "keys"), field(rule, "name").escape_debug()).trim_end().to_owned();
-        let sets: Vec<String> = together.iter().map(describe).collect();
-        text += &format!(", except {}", sets.join(", "));
+    if sets.is_empty() {
+        text.to_owned()
+    } else {
+        format!("{text}; these stay together even then: {}", sets.join(", "))
     }
-    Finding { text, needs_attention: !has_all_keys }
 }

@@ -15,7 +15,7 @@ fn serve_on_wildcard(data: &std::path::Path, name: &str, more: &[&str]) -> Proce
 #[ignore = "long: needs an optimized server"]
 fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
     let data = tempfile::tempdir().expect("a directory");
-    let a = serve_on_wildcard(&data.path().join("a"), "a", &[]);
+    let a = serve_on_wildcard(&data.path().join("a"), "a", &["--spread-keys"]);
     let at = a.peer_address();
     let (host, port) = at.rsplit_once(':').expect("a port");
     assert!(matches!(host, "127.0.0.1" | "[::1]") && port != "0", "{at}");

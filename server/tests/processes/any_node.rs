@@ -65,7 +65,7 @@ fn cursors_and_scripts_work_through_every_node_and_outlive_their_own() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn transaction_gathers_its_keys_or_is_split_and_doctor_names_the_remedy() {
-    let cluster = Restartable::start(&[]);
+    let cluster = Restartable::start(&["--spread-keys"]);
     let node = &cluster.nodes[0];
     let mut client = node.client();
     let transfer = |client: &mut Client, prefix: &str| {

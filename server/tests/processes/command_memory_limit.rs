@@ -112,8 +112,10 @@ fn keys_command_counts_only_matching_names_against_the_budget() {
 #[ignore = "long: needs an optimized server"]
 fn memory_budget_never_drops_popped_or_delivered_entries_from_a_reply() {
     let data = tempfile::tempdir().unwrap();
-    let node =
-        Process::serve(&data.path().join("a"), &["--command-memory-bytes", BUDGET, "--cross-slot-transactions", "1"]);
+    let node = Process::serve(
+        &data.path().join("a"),
+        &["--command-memory-bytes", BUDGET, "--cross-slot-transactions", "1", "--spread-keys"],
+    );
     let (mut client, value) = (node.client(), "v".repeat(1 << 20));
     for n in 0..40 {
         client.call(&["RPUSH", &format!("l{n}"), &value]);

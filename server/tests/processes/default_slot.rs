@@ -250,14 +250,21 @@ fn operator_spreads_for_good_and_returns_to_the_default() {
     let mut client = a.client();
     assert_eq!(client.call(&["EVAL", MOVE_TO_TOTAL, "1", "visits:1", "all"]), "1");
     client.until("DOT.SLOTS STATUS", |status| status.contains("total:"));
-    assert!(tool(&a, "status").contains("they spread when there are more nodes than replicas, except PREFIX total:"));
+    assert!(tool(&a, "status").contains("these stay together even then: PREFIX total:"));
     assert_eq!(client.run("DOT.SLOTS SPREAD PREFIX total:"), "OK");
     assert!(!client.run("DOT.SLOTS STATUS").contains("total:\n"));
     assert_eq!(client.info("one_slot"), "1");
 
     assert_eq!(client.run("ACL SETUSER few on >secret ~few:* +@all"), "OK");
-    assert!(logged_in(&a, "few").run("DOT.SLOTS SPREAD ALL").starts_with("NOPERM"));
-    assert_eq!(client.info("slot_policy"), "default");
+    let before = client.run("DOT.SLOTS STATUS");
+    for change in ["SPREAD ALL", "SPREAD PREFIX visits:", "GATHER ALL", "GATHER AUTOMATIC ALL", "DEFAULT"] {
+        assert!(logged_in(&a, "few").run(&format!("DOT.SLOTS {change}")).starts_with("NOPERM"), "{change}");
+    }
+    assert_eq!(client.run("DOT.SLOTS STATUS"), before);
+
+    assert_eq!(client.run_all("DOT.SLOTS GATHER ALL; DOT.SLOTS DEFAULT"), "OK; OK");
+    assert!(client.run("DOT.SLOTS STATUS").contains("visits:\n"), "the record outlasts an operator's rule");
+    assert_eq!(client.call(&["EVAL", "return redis.call('DBSIZE')", "0"]), "2");
 
     assert_eq!(client.run("DOT.SLOTS SPREAD ALL"), "OK");
     until_spread(&b);
@@ -280,4 +287,41 @@ fn doctor_names_the_way_to_the_default_for_a_cluster_that_has_not_chosen() {
     assert!(doctor().contains("DOT.SLOTS DEFAULT gives them the order and atomicity of one Redis"));
     assert_eq!(a.client().run("DOT.SLOTS DEFAULT"), "OK");
     assert!(doctor().contains("all keys are in one slot, as in one Redis"));
+}
+
+#[test]
+#[ignore = "long: waits for a majority"]
+fn change_that_fails_leaves_the_policy_and_the_record() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, mut b, mut c] = three_nodes(data.path());
+    let mut client = a.client();
+    assert_eq!(client.run("SMOVE from:1 to:1 member"), "0");
+    b.kill();
+    c.kill();
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    assert!(client.run("DOT.SLOTS SPREAD ALL").ends_with("nothing was changed"));
+    assert_eq!(client.info("slot_policy"), "default");
+    assert!(client.run("DOT.SLOTS STATUS").contains("from:\n"));
+}
+
+#[test]
+fn script_that_uses_one_name_in_two_databases_is_recorded() {
+    let data = tempfile::tempdir().unwrap();
+    let a = Process::serve(&data.path().join("a"), &[]);
+    let b = join(data.path(), "b", &a, &[]);
+    let script = "redis.call('INCR', KEYS[1]) redis.call('SELECT', 1) return redis.call('INCR', KEYS[1])";
+    assert_eq!(b.client().call(&["EVAL", script, "1", "both:1"]), "1");
+    a.client().until("DOT.SLOTS STATUS", |status| status.contains("both:\n"));
+}
+
+#[test]
+#[ignore = "long: starts four nodes"]
+fn replacement_of_a_member_that_is_up_moves_no_key_between_slots() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, _b, _c] = three_nodes(data.path());
+    set_keys(&mut a.client(), "user:", 100);
+    let d = join(data.path(), "d", &a, &[]);
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 4);
+    tool(&a, "replace c d --yes");
+    assert_eq!([rules_version(&d), d.client().info("slot_move_in_progress")], ["1", "0"]);
 }

@@ -80,7 +80,7 @@ fn deletions_in_a_feed_evict_no_key_of_a_cache_that_has_room() {
 #[ignore = "long: needs an optimized server"]
 fn cursor_stays_short_and_exact_through_restarts_and_works_at_another_node() {
     let data = tempfile::tempdir().unwrap();
-    let serve = || Process::serve(&data.path().join("a"), &["--timeout-ms", "20000"]);
+    let serve = || Process::serve(&data.path().join("a"), &["--timeout-ms", "20000", "--spread-keys"]);
     let mut node = serve();
     let mut cursor = start_feed(&mut node.client());
     let mut rng = fastrand::Rng::with_seed(1);

@@ -279,7 +279,7 @@ fn standalone_node_with_keys_joins_only_with_bring_keys() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn node_with_keys_cannot_join_a_cluster_with_another_one_slot_setting() {
-    for (own, theirs) in [(&["--one-slot"][..], &[][..]), (&[], &["--one-slot"])] {
+    for (own, theirs) in [(&["--one-slot"][..], &["--spread-keys"][..]), (&[], &["--one-slot"])] {
         let dirs = three_directories();
         let alone = Process::serve(dirs[0].path(), own);
         assert_eq!(alone.client().run("SET mine kept"), "OK");

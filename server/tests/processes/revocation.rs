@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 
 use crate::device_sync::{HTTP, until};
-use crate::support::{Http, basic, in_memory, logged_in, request, three_nodes};
+use crate::support::{Http, basic, in_memory, logged_in, request, three_spread_nodes};
 
 const GRANT: &str = "ACL SETUSER app reset on >secret ~* &* +@all";
 
@@ -84,7 +84,7 @@ fn blocked_command_and_monitor_end_with_their_rights() {
 #[ignore = "long: needs an optimized server"]
 fn command_moves_only_keys_that_its_user_may_write() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
+    let nodes = three_spread_nodes(data.path());
     let mut admin = nodes[0].client();
     admin.run("MSET app:1 x billing:{app:2} x");
     for (rules, commands) in [

@@ -21,9 +21,9 @@ fn session_token_works_on_another_node_and_gets_behind_instead_of_stale_data() {
     assert_eq!(at_b.run("GET cart"), "empty", "without a session it is not known");
     assert_eq!(at_b.run(&format!("DOT.SESSION {token}")), token);
     let refused = at_b.run("DOT.WITH TIMEOUT 300 GET cart");
-    // The second event is the retraction of the old value.
+    // Both writes are in one partition, and a third event is the retraction of the old value.
     assert!(
-        [1, 2].iter().any(|n| refused.starts_with(&format!("BEHIND this session has seen {n} events"))),
+        [2, 3].iter().any(|n| refused.starts_with(&format!("BEHIND this session has seen {n} events"))),
         "{refused}"
     );
     let refused = at_b.run("DOT.WITH TIMEOUT 300 APPEND cart !");

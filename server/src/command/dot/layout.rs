@@ -226,7 +226,9 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
 
 /// Returns the rules after the spread that a plan leads to, if it does.
 fn planned_spread(proposal: &Proposal, node: &Node) -> Option<Rules> {
-    let grows = proposal.layout.roles.len() > usize::from(proposal.layout.replicas);
+    let view = node.view();
+    let reachable = proposal.layout.roles.keys().filter(|owner| view.alive.contains(owner)).count();
+    let grows = reachable > usize::from(proposal.layout.replicas);
     if !grows || !node.slots.has_default_slot() || node.config.auto_slots.get() == 0 {
         return None;
     }

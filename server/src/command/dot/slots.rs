@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replica::{Answer, Capabilities, Operation, PartitionId, Request};
 
+use crate::acl::User;
 use crate::command::dot::buckets::MAX_PREFIX_BYTES;
 use crate::command::dot::{named, text};
 use crate::command::slot_moves::{self, Edit};
@@ -15,7 +16,7 @@ use crate::keyspace::slots::protocol::{Ballot, Progress};
 use crate::keyspace::slots::rules::{KeySet, Origin, Rules};
 use crate::keyspace::slots::two_phase::{self, Outcome};
 use crate::node::Node;
-use crate::node::cross_slot::{NOT_WRITABLE, may_move};
+use crate::node::cross_slot::{NOT_WRITABLE, Need, may_move};
 use crate::node::default_slot::{DefaultMove, all_owners_hold_all_keys};
 use crate::node::slot_moves::roster;
 use crate::request::arguments::Arguments;
@@ -80,81 +81,105 @@ fn gather(sets: Vec<KeySet>, origin: Origin, session: &Session, node: &Arc<Node>
     if !is_wide && node.slots.known().rules().gathered.len() + sets.len() > MAX_RULES {
         return Err(Reply::error(format!("ERR at most {MAX_RULES} prefixes can be gathered: use shorter ones")));
     }
-    if origin == Origin::Automatic && sets.contains(&KeySet::All) && node.slots.policy() == Policy::Default {
-        // Otherwise the rule would be taken for that of the default slot, and end with it.
-        node.note_need(&session.user, KeySet::All);
+    if node.slots.policy() == Policy::Default {
+        check_may_move(&sets, &session.user)?;
     }
     let description = format!("GATHER {}", KeySet::arguments(&sets));
-    Ok(change(description, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, origin))))
+    let mut choice = Choice::of(node);
+    if origin == Origin::Automatic && sets.contains(&KeySet::All) && choice.policy == Policy::Default {
+        // Otherwise the rule would be taken for that of the default slot, and end with it.
+        choice.need.insert(KeySet::All);
+    }
+    change(description, choice, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, origin)))
 }
 
 fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let description = format!("SPREAD {}", KeySet::arguments(&sets));
     // Beneath the default slot, it only says what may be spread when the cluster grows.
     let mut after = node.slots.known().lasting_rules().clone();
-    let remove =
-        |sets: &[KeySet], rules: &mut Rules| rules.gathered.retain(|it, _| !sets.iter().any(|set| set.includes(it)));
-    remove(&sets, &mut after);
+    let is_spread = |sets: &[KeySet], gathered: &KeySet| sets.iter().any(|set| set.includes(gathered));
+    after.gathered.retain(|gathered, _| !is_spread(&sets, gathered));
     if let Some((set, wider)) = sets.iter().find_map(|set| Some((set, after.gathering(set)?))) {
         return Err(Reply::error(format!("ERR {set} is gathered as part of {wider}: spread that")));
     }
-    let policy = sets.contains(&KeySet::All).then_some(Policy::Spread);
-    let spread_sets = sets.clone();
-    let step = change_with_policy(policy, description, session, node, move |rules| remove(&sets, rules))?;
-    Ok(step.then(move |reply, node| {
-        if !reply.is_error() {
-            // They would be gathered again.
-            node.edit_need(|need| need.retain(|it| !spread_sets.iter().any(|set| set.includes(it))));
-        }
-        reply.into()
-    }))
+    let mut choice = Choice::of(node);
+    if choice.policy == Policy::Default {
+        check_may_move(&sets, &session.user)?;
+    }
+    // They would be gathered again.
+    choice.need.retain(|needed| !is_spread(&sets, needed) || !may_move(&session.user, needed));
+    if sets.contains(&KeySet::All) && may_move(&session.user, &KeySet::All) {
+        choice.policy = Policy::Spread;
+    }
+    change(description, choice, session, node, move |rules| rules.gathered.retain(|it, _| !is_spread(&sets, it)))
 }
 
 /// Gathers all keys until the cluster has more nodes than replicas.
 fn use_default_slot(session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     node.require(Capabilities::DEFAULT_SLOT, "has no default slot")?;
+    check_may_move(&[KeySet::All], &session.user)?;
     if !all_owners_hold_all_keys(&node.view().members) {
         return Err(Reply::error("ERR the cluster has more nodes than replicas: GATHER ALL uses only some of them"));
     }
-    let apply = |rules: &mut Rules| {
+    let choice = Choice { policy: Policy::Default, ..Choice::of(node) };
+    change("DEFAULT".to_owned(), choice, session, node, |rules| {
         rules.gathered.insert(KeySet::All, Origin::Automatic);
-    };
-    change_with_policy(Some(Policy::Default), "DEFAULT".to_owned(), session, node, apply)
+    })
 }
 
-/// Changes the rules, and the policy with them.
-fn change_with_policy(
-    policy: Option<Policy>,
+/// Refuses a user who may not write all keys of these sets. In the default slot a change moves no key at once, so the check
+/// of the keys that move would let any user decide where those of others go later.
+fn check_may_move(sets: &[KeySet], user: &User) -> Result<(), Reply> {
+    if sets.iter().all(|set| may_move(user, set)) {
+        return Ok(());
+    }
+    Err(Reply::error(format!("NOPERM {NOT_WRITABLE}; nothing was changed")))
+}
+
+/// That which makes nodes change the rules by themselves.
+#[derive(Clone, PartialEq)]
+struct Choice {
+    policy: Policy,
+    need: Need,
+}
+
+impl Choice {
+    fn of(node: &Node) -> Self {
+        Self { policy: node.slots.policy(), need: node.cross_slot.recorded_need() }
+    }
+
+    /// Stores what differs from an earlier choice. Needs that commands have added since then stay.
+    fn replace(&self, before: &Self, node: &Arc<Node>) -> Result<(), String> {
+        node.edit_need(|need| {
+            need.retain(|set| self.need.contains(set) || !before.need.contains(set));
+            need.extend(self.need.difference(&before.need).cloned());
+        });
+        if self.policy == before.policy { Ok(()) } else { node.set_slot_policy(self.policy) }
+    }
+}
+
+/// Stores a choice and changes the rules. The choice comes first, or a node would undo the change.
+fn change(
     description: String,
+    choice: Choice,
     session: &Session,
     node: &Arc<Node>,
     apply: impl Fn(&mut Rules) + 'static,
 ) -> Result<Step, Reply> {
-    let Some(policy) = policy else { return Ok(change(description, session, node, apply)) };
-    if !may_move(&session.user, &KeySet::All) {
-        return Err(Reply::error(format!("NOPERM {NOT_WRITABLE}; nothing was changed")));
-    }
-    let before = node.slots.policy();
-    let version = node.slots.version();
-    // The policy comes first, or a node would undo the change.
-    node.set_slot_policy(policy).map_err(|why| Reply::error(format!("ERR {why}; nothing was changed")))?;
-    Ok(change(description, session, node, apply).then(move |reply, node| {
-        if reply.is_error() && node.slots.version() == version {
-            // It has fitted before.
-            let _ = node.set_slot_policy(before);
-        }
-        reply.into()
-    }))
-}
-
-fn change(description: String, session: &Session, node: &Arc<Node>, apply: impl Fn(&mut Rules) + 'static) -> Step {
     let node = Arc::clone(node);
     let user = Arc::clone(&session.user);
-    Step::Wait(Box::pin(async move {
-        let changed =
-            slot_moves::change(&Edit { apply: &apply, user: &user, description, max_bytes: None }, &node).await;
-        changed.map_or_else(slot_moves::Unmoved::into_reply, |()| Reply::ok())
-    }))
+    let before = Choice::of(&node);
+    let version = node.slots.version();
+    choice.replace(&before, &node).map_err(|why| Reply::error(format!("ERR {why}; nothing was changed")))?;
+    Ok(Step::Wait(Box::pin(async move {
+        let edit = Edit { apply: &apply, user: &user, description, max_bytes: None };
+        let Err(unmoved) = slot_moves::change(&edit, &node).await else { return Reply::ok() };
+        if node.slots.version() == version {
+            // It has fitted into the metadata before.
+            let _ = before.replace(&choice, &node);
+        }
+        unmoved.into_reply()
+    })))
 }
 
 /// Describes the partitions that hold gathered keys and one-slot buckets. A size that is not known is nil.
@@ -198,7 +223,7 @@ fn describe_rules(rules: &Rules) -> Reply {
 
 fn status(node: &Node) -> Reply {
     let rules = node.slots.known().rules().clone();
-    let spread_rules = node.slots.has_default_slot().then(|| node.spread_rules(&rules));
+    let together = if node.slots.has_default_slot() { describe_rules(&node.spread_rules(&rules)) } else { Reply::Null };
     let due = node.due_default_move(&rules).map(|due| if due == DefaultMove::Gather { "gather" } else { "spread" });
     let known = node.slots.known();
     named([
@@ -208,7 +233,7 @@ fn status(node: &Node) -> Reply {
         ("move", describe_move(&known, node).unwrap_or(Reply::Null)),
         ("policy", text(known.policy.name())),
         ("due", due.map_or(Reply::Null, text)),
-        ("stays-together", spread_rules.as_ref().map_or(Reply::Null, describe_rules)),
+        ("stays-together", together),
     ])
 }
 

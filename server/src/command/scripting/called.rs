@@ -30,10 +30,9 @@ impl CallStats {
         }
     }
 
-    /// Records those of a command's keys that are not in the slot of the script's first.
-    pub(super) fn record_keys(&mut self, first: Option<&[u8]>, (database, used): (Namespace, &[&[u8]]), node: &Node) {
-        // A script without keys runs in the slot of the empty key, which is that of all gathered keys.
-        let keys = used.iter().copied().chain([first.unwrap_or_default()]).map(|key| (database, key));
+    /// Records what keeps a command's keys in the slot of the script's first key.
+    pub(super) fn record_keys(&mut self, first: (Namespace, &[u8]), database: Namespace, used: &[&[u8]], node: &Node) {
+        let keys = used.iter().map(|key| (database, *key)).chain([first]);
         for set in node.unrecorded_need(keys) {
             if self.need.len() >= MAX_AUTOMATIC_PREFIXES && !self.need.contains(&set) {
                 self.need.insert(KeySet::Database(database));
@@ -58,7 +57,9 @@ impl CallStats {
         }
         if !self.need.is_empty() {
             let user = caller.unwrap_or_else(User::internal);
-            self.need.into_iter().for_each(|set| node.note_need(&user, set));
+            for set in self.need {
+                node.note_need(&user, set);
+            }
         }
     }
 }

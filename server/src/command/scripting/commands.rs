@@ -78,6 +78,8 @@ pub(super) struct Commands<'r, 'a, 's> {
     script: &'r Script<'r>,
     /// The first key that the script has declared.
     first_key: Option<&'r [u8]>,
+    /// The database in which it has begun.
+    first_database: replica::Namespace,
     keys: Option<&'r mut Keys<'a, 's>>,
     node: &'r Arc<Node>,
     /// The number of events that the call had made before the script.
@@ -98,7 +100,8 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         let events_before = keys.as_ref().map_or(0, |keys| keys.events());
         let (called, failure) = Default::default();
         let words = Words { bytes: Vec::with_capacity(512), ends: SmallVec::new() };
-        Self { script, first_key, keys, node, events_before, words, called, failure }
+        let first_database = keys.as_ref().and_then(|keys| keys.namespace()).unwrap_or_default();
+        Self { script, first_key, first_database, keys, node, events_before, words, called, failure }
     }
 
     /// The function `dispatch` of `sandbox.lua`.
@@ -163,10 +166,12 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         }
         if keys.has_all_partitions() || node.slots.has_default_slot() {
             let database = keys.namespace().unwrap_or_default();
-            self.called.record_keys(self.first_key, (database, &used), node);
-            lasting_unnamed_keys(command, arguments, database, node)
-                .into_iter()
-                .for_each(|set| self.called.record_need(set));
+            // A script without keys runs in the slot of the empty key, which is that of all gathered keys.
+            let first = (self.first_database, self.first_key.unwrap_or_default());
+            self.called.record_keys(first, database, &used, node);
+            if let Some(set) = lasting_unnamed_keys(command, arguments, database, node) {
+                self.called.record_need(set);
+            }
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();

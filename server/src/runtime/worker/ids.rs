@@ -22,17 +22,21 @@ fn connection_bits(client: u64) -> u64 {
     (client % CONNECTIONS + 1) << CONNECTION_SHIFT
 }
 
-/// Returns the id of a worker's request with this number.
-pub(super) fn counted_id(counter: u64, client: Option<u64>, request: &Request) -> RequestId {
-    let timeout_bit = if request.timeout_ms.is_some() { OWN_TIMEOUT_BIT } else { 0 };
-    RequestId(timeout_bit | client.map_or(0, connection_bits) | counter & COUNTER_MASK)
+#[inline]
+fn timeout_bit(request: &Request) -> u64 {
+    if request.timeout_ms.is_some() { OWN_TIMEOUT_BIT } else { 0 }
 }
 
-/// Returns the id of the request that waits at this index of a worker's slab. A short request has the default timeout.
+/// Returns the id of a worker's request with this number.
+pub(super) fn counted_id(counter: u64, client: Option<u64>, request: &Request) -> RequestId {
+    RequestId(timeout_bit(request) | client.map_or(0, connection_bits) | counter & COUNTER_MASK)
+}
+
+/// Returns the id of the request that waits at this index of a worker's slab.
 #[inline]
-pub(super) fn short_id(client: u64, worker: usize, index: u32) -> RequestId {
+pub(super) fn short_id(client: u64, worker: usize, index: u32, request: &Request) -> RequestId {
     debug_assert!(u8::try_from(worker).is_ok(), "--workers is at most 256");
-    RequestId(SHORT_BIT | connection_bits(client) | (worker as u64) << 32 | u64::from(index))
+    RequestId(SHORT_BIT | timeout_bit(request) | connection_bits(client) | (worker as u64) << 32 | u64::from(index))
 }
 
 /// Returns the worker whose connection waits for a request, if that is a short one.

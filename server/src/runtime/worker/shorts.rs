@@ -155,7 +155,7 @@ impl WorkerRef {
         let partition = request.partition;
         // The command stays with its connection's worker. Only the request travels, and its id leads back here.
         let index = worker.shorts.take_index();
-        let id = short_id(in_flight.client.id, worker.index, index);
+        let id = short_id(in_flight.client.id, worker.index, index, &request);
         worker.shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
 
         let owner = worker_of(partition, worker.node.workers());

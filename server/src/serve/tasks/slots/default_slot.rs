@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{PartitionId, View};
+use replica::{Answer, Operation, PartitionId, Request, View};
 use tokio::time::{Instant, timeout};
 
 use crate::acl::User;
 use crate::command::slot_moves::{Edit, Unmoved, change};
 use crate::keyspace::slots::default_slot::Policy;
-use crate::keyspace::slots::rules::{KeySet, Origin, Rules};
+use crate::keyspace::slots::rules::{KeySet, ONLY_SLOT, Origin, Rules};
 use crate::node::Node;
 use crate::node::default_slot::DefaultMove;
 use crate::node::slot_moves::roster;
@@ -17,8 +17,9 @@ use crate::resp::Reply;
 
 /// Settings and the releases of peers change without a signal, so the task also looks this often.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A spread begins once the layout has been at rest for this long. Nodes often join one shortly after the other.
-const REST_TIME: Duration = Duration::from_secs(1);
+/// A spread of any keys begins once the layout has been at rest for this long. A further node may follow, or the new one may
+/// be about to replace a member that is still up.
+const REST_TIME: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(node: &Arc<Node>) {
     let mut changes = node.slot_moves.changes.subscribe();
@@ -37,7 +38,7 @@ pub(super) async fn run(node: &Arc<Node>) {
         }
         let roster = roster(&view);
         let is_driver = roster.has_majority() && roster.alive.first() == Some(&node.id);
-        if !is_driver || (due == DefaultMove::Spread && unsettled_at.elapsed() < REST_TIME) {
+        if !is_driver || (due == DefaultMove::Spread && unsettled_at.elapsed() < REST_TIME && has_keys(node).await) {
             continue;
         }
         let failure = perform(due, node).await.err();
@@ -49,6 +50,11 @@ pub(super) async fn run(node: &Arc<Node>) {
         }
         last_failure = failure;
     }
+}
+
+async fn has_keys(node: &Node) -> bool {
+    let count = node.ask(Request::new(PartitionId::of_slot(ONLY_SLOT), "", Operation::Count)).await;
+    !matches!(count, Answer::Count(0, _))
 }
 
 /// Returns whether a reachable node bootstraps a partition.
