@@ -364,7 +364,7 @@ impl Core {
             _ => None,
         };
         // A slice takes longer than its pause. If any event could begin the next one, each would wait for a slice of its own.
-        let may_apply_slice = matches!(event, Event::Due | Event::Tick | Event::Flushed(_));
+        let may_apply_slice = matches!(event, Event::Due | Event::Tick);
         match event {
             Event::Client(id, request) => {
                 self.on_request(turn, Caller::Answer(Origin::Client(id)), Box::new(request), None);

@@ -7,7 +7,7 @@
 //! Most entries are deleted within seconds. So new ones stay in a buffer, and become records only at a checkpoint or when
 //! the buffer is full. After a crash, the write-ahead log has them.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use crate::context::Context;
 use crate::error::StoreError;
@@ -15,7 +15,7 @@ use crate::id::{Dot, NodeId, PartitionId};
 use crate::model::place::PlaceRef;
 use crate::partition::Partition;
 use crate::record::DotTable;
-use crate::store::Txn;
+use crate::store::{Txn, Visit};
 use crate::wal;
 
 /// A step deletes or measures this many records, plus as many as the tick has added, so it keeps pace with writes.
@@ -247,37 +247,59 @@ impl Partition {
         Ok(pruned)
     }
 
+    /// Reads one span for each node, not for each interval. After a catch-up the events have thousands of intervals, and a
+    /// scan for each would pass the same deleted records again and again.
     fn prune_records(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        let limit = self.log.step_limit();
-        let mut paths = Vec::new();
+        let mut records_left = self.log.step_limit();
         let mut done = Context::new();
+        let mut paths = Vec::new();
         let mut bytes = 0;
-        for (first_dot, last_dot) in events.stretches() {
-            let [first, last] = [&first_dot, &last_dot].map(|dot| DotTable::Log.record(self.id, dot));
-            let mut last_pruned = None;
-            txn.scan(&DotTable::Log.prefix(self.id), &first, &mut |key, place| {
-                if key > last.as_slice() {
-                    return ControlFlow::Break(());
-                }
-                if paths.len() == limit {
-                    last_pruned = paths.last().cloned();
-                    return ControlFlow::Break(());
-                }
-                bytes += self.log.measured_size(key, place.len());
-                paths.push(key.to_vec());
-                ControlFlow::Continue(())
+        let intervals: Vec<(Dot, Dot)> = events.stretches().collect();
+        for of_node in intervals.chunk_by(|(one, _), (other, _)| one.actor.node == other.actor.node) {
+            let (first, _) = of_node[0];
+            let (_, mut read_upto) = of_node[of_node.len() - 1];
+            let mut records = Vec::new();
+            self.scan_log(txn, first..=read_upto, &mut |path, place| {
+                records.push((path.to_vec(), place.len()));
+                if records.len() < records_left { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            match last_pruned {
-                None => drop(done.insert_stretch(&first_dot, &last_dot)),
-                Some(path) => {
-                    let upto = DotTable::dot_in(&path)?;
-                    done.insert_stretch(&first_dot, &upto);
-                    break;
+            records_left -= records.len();
+            if records_left == 0
+                && let Some((last_path, _)) = records.last()
+            {
+                read_upto = DotTable::dot_in(last_path)?;
+            }
+            for (path, place_bytes) in records {
+                if events.contains(&DotTable::dot_in(&path)?) {
+                    bytes += self.log.measured_size(&path, place_bytes);
+                    paths.push(path);
                 }
+            }
+            for (first, last) in of_node.iter().take_while(|(first, _)| *first <= read_upto) {
+                done.insert_stretch(first, last.min(&read_upto));
+            }
+            if records_left == 0 {
+                break;
             }
         }
         self.log.measured_bytes = self.log.measured_bytes.saturating_sub(bytes);
         paths.iter().for_each(|path| txn.edit_derived(path, None));
         Ok(done)
     }
+
+    /// Visits the log's records of an interval of one node's dots, and does not search beyond it.
+    pub(super) fn scan_log(
+        &self,
+        txn: &Txn<'_>,
+        dots: RangeInclusive<Dot>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let first = DotTable::Log.record(self.id, dots.start());
+        let mut end = DotTable::Log.record(self.id, dots.end());
+        end.push(0);
+        txn.scan_between(&DotTable::Log.prefix(self.id), &first[..]..&end[..], visit)
+    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -109,12 +109,8 @@ impl Partition {
         let mut touched: BTreeMap<Vec<u8>, Events> = BTreeMap::new();
         let buffered: BTreeMap<Dot, &[u8]> = self.log.buffered().filter(|(dot, _)| missing.contains(dot)).collect();
         for ((first, last), (_, interval)) in missing.stretches().zip(missing.intervals()) {
-            let last_path = DotTable::Log.record(self.id, &last);
             let mut found = Vec::new();
-            txn.scan(&DotTable::Log.prefix(self.id), &DotTable::Log.record(self.id, &first), &mut |key, place| {
-                if key > last_path.as_slice() {
-                    return ControlFlow::Break(());
-                }
+            self.scan_log(txn, first..=last, &mut |key, place| {
                 found.push((DotTable::dot_in(key), record::decode::<Place>(place)));
                 ControlFlow::Continue(())
             })?;

@@ -102,6 +102,8 @@ pub struct Worker {
     deferred: VecDeque<Deferred>,
     /// The due time of the pending timer for the core.
     timer_due_ms: Option<u64>,
+    /// How long the core worked at that timer, since the mailbox last had its turn.
+    timer_work_time: Duration,
     throttle: Throttle,
     /// Its part of the node's limits, as of the last tick.
     share: Share,
@@ -185,6 +187,7 @@ impl Worker {
             bulk: BulkQueue::default(),
             deferred: VecDeque::new(),
             timer_due_ms: None,
+            timer_work_time: Duration::ZERO,
             throttle,
             share,
             ticks: 0,
@@ -493,7 +496,9 @@ impl WorkerRef {
                 let worker = &mut *this.0.borrow_mut();
                 // A timer set later, for an earlier time, may have fired first.
                 worker.timer_due_ms = worker.timer_due_ms.filter(|timed_ms| *timed_ms != due_ms);
+                let started_at = Instant::now();
                 worker.handle(Event::Due);
+                worker.timer_work_time = started_at.elapsed();
             }
             this.end_turn();
         });

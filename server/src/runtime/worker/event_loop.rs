@@ -28,6 +28,9 @@ type Serve<F> = fn(Accepted, WorkerRef, Arc<Node>) -> F;
 /// The worker yields to its connections after processing its mailbox for this long. The last message may overrun.
 const TURN_TIME: Duration = Duration::from_millis(5);
 
+/// The longest turn, which makes up for the work of the core's timer.
+const MAX_TURN_TIME: Duration = Duration::from_millis(50);
+
 /// The time per turn for low-priority messages. The last message may overrun.
 const BULK_TURN_TIME: Duration = Duration::from_millis(1);
 
@@ -246,8 +249,13 @@ impl WorkerRef {
     }
 
     /// Yields to the connections if they have not run for `TURN_TIME`.
+    ///
+    /// The core's timer runs at a yield too, and during a catch-up it works many times as long. The mailbox then gets as much
+    /// time as the timer took, or the requests that peers forward would pile up there.
     async fn yield_if_due(&self, yielded_at: &mut Instant) {
-        if yielded_at.elapsed() > TURN_TIME {
+        let turn_time = self.0.borrow().timer_work_time.clamp(TURN_TIME, MAX_TURN_TIME);
+        if yielded_at.elapsed() > turn_time {
+            self.0.borrow_mut().timer_work_time = Duration::ZERO;
             self.end_turn();
             tokio::task::yield_now().await;
             *yielded_at = Instant::now();
