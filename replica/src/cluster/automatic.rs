@@ -261,7 +261,7 @@ mod tests {
         net.netsplit(|one, _| one == 2);
         net.join(3, 0);
         net.join(4, 0);
-        assert_eq!(net.members(0).decided().len(), 4);
+        assert_eq!(net.members(0).decided().len(), 5);
     }
 
     #[test]

@@ -7,20 +7,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use replica::{Capabilities, Core, NodeId, PartitionId, View};
-use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
 use crate::peer::PeerFrame;
+use crate::peer::frame::CopiedBytes;
 
 /// The least pause between two lines of progress in the log.
 const LOG_TIME: Duration = Duration::from_secs(2);
-
-/// The bytes that one node has copied, and an estimate of those that it has yet to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedBytes {
-    done: u64,
-    left: u64,
-}
 
 /// A partition that this node copies, or has copied.
 #[derive(Clone, Copy, Default)]

@@ -23,7 +23,6 @@ use crate::clients::feed_watches::FeedNews;
 use crate::clients::interests::InterestNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
-use crate::node::bootstrap::CopiedBytes;
 use crate::peer::SILENCE_TIMEOUT;
 use crate::peer::clock::ClockNews;
 use crate::peer::fault::Faults;
@@ -93,6 +92,13 @@ const MIN_COMPRESSED_BYTES: usize = 128;
 /// The encoded variants [`PeerFrame::Turn`] and [`PeerFrame::Compressed`].
 pub(super) const TURN: u8 = 5;
 const COMPRESSED: u8 = 6;
+
+/// The bytes that one node has copied, and an estimate of those that it has yet to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedBytes {
+    pub(crate) done: u64,
+    pub(crate) left: u64,
+}
 
 /// A decoded frame.
 pub(crate) enum Received {

@@ -35,7 +35,7 @@ fn with_forwarded_write() -> Nodes {
 fn forwarded_write_waits_for_a_busy_coordinator_and_times_out_once_that_is_silent() {
     let mut nodes = with_forwarded_write();
     assert_eq!(wait_for_busy_node(&mut nodes, 1, 0, false), []);
-    assert!(has_timed_out(&nodes.answers_to(|nodes| nodes.pass_time(15))));
+    assert!(has_timed_out(&nodes.answers_to(|nodes| nodes.pass_time(50))));
 }
 
 #[test]

@@ -121,10 +121,24 @@ fn use_default_slot(session: &Session, node: &Arc<Node>) -> Result<Step, Reply> 
     if !all_owners_hold_all_keys(&node.view().members) {
         return Err(Reply::error("ERR the cluster has more nodes than replicas: GATHER ALL uses only some of them"));
     }
-    let choice = Choice { policy: Policy::Default, ..Choice::of(node) };
-    change("DEFAULT".to_owned(), choice, session, node, |rules| {
+    // A task of its own stores the policy even if the client leaves.
+    let task = tokio::task::spawn_local(gather_as_default(Arc::clone(&session.user), Arc::clone(node)));
+    Ok(Step::Wait(Box::pin(async { task.await.unwrap_or_else(|why| Reply::error(format!("ERR {why}"))) })))
+}
+
+/// Stores the policy last. A node that saw it earlier would try to gather the keys too, and withdraw it if they are too large.
+async fn gather_as_default(user: Arc<User>, node: Arc<Node>) -> Reply {
+    let apply = |rules: &mut Rules| {
         rules.gathered.insert(KeySet::All, Origin::Automatic);
-    })
+    };
+    let edit = Edit { apply: &apply, user: &user, description: "DEFAULT".to_owned(), max_bytes: None };
+    if let Err(unmoved) = slot_moves::change(&edit, &node).await {
+        return unmoved.into_reply();
+    }
+    match node.set_slot_policy(Policy::Default) {
+        Ok(()) => Reply::ok(),
+        Err(why) => Reply::error(format!("ERR {why}; the keys are gathered, but growth will not spread them")),
+    }
 }
 
 /// Refuses a user who may not write all keys of these sets. In the default slot a change moves no key at once, so the check
