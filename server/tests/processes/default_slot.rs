@@ -283,6 +283,7 @@ fn doctor_names_the_way_to_the_default_for_a_cluster_that_has_not_chosen() {
     set_keys(&mut a.client(), "user:", 10);
     a.client().until("INFO", |info| !info.contains("used_memory_dataset:0\r"));
     let _b = join(data.path(), "b", &a, &[]);
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
     let doctor = || String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).into_owned();
     assert!(doctor().contains("DOT.SLOTS DEFAULT gives them the order and atomicity of one Redis"));
     assert_eq!(a.client().run("DOT.SLOTS DEFAULT"), "OK");

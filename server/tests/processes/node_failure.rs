@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::support::{Client, Process, request, three_nodes};
+use crate::support::{Client, Process, request, three_spread_nodes};
 
 /// Writes keys and reads them back, 32 at a time, until it is told to stop; gives every answer that is none.
 fn write_and_read(mut client: Client, name: usize, is_over: &AtomicBool) -> Vec<String> {
@@ -29,7 +29,7 @@ fn write_and_read(mut client: Client, name: usize, is_over: &AtomicBool) -> Vec<
 /// What clients of the other nodes are refused while this happens to the first of three.
 fn errors_during(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -> Vec<String> {
     let data = tempfile::tempdir().expect("a folder");
-    let [mut first, b, c] = three_nodes(data.path());
+    let [mut first, b, c] = three_spread_nodes(data.path());
     let others: [&Process; 2] = [&b, &c];
     for (node, when) in others.into_iter().filter_map(|node| Some(node).zip(retry_writes)) {
         assert_eq!(node.client().run(&format!("CONFIG SET retry-writes {when}")), "OK");
@@ -74,7 +74,7 @@ fn freezing_one_node_causes_no_errors_for_clients_of_the_others() {
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn retried_then_deleted_write_does_not_return_with_its_killed_coordinator() {
     let data = tempfile::tempdir().expect("a folder");
-    let [mut a, b, _c] = three_nodes(data.path());
+    let [mut a, b, _c] = three_spread_nodes(data.path());
     for round in 0..3 {
         let is_over = AtomicBool::new(false);
         let write_and_remove = |name: usize| {
@@ -121,7 +121,7 @@ fn graceful_shutdown_causes_no_errors_for_clients_of_other_nodes() {
 #[ignore = "long: needs an optimized server"]
 fn failed_write_forwarded_to_a_stalled_node_does_not_replace_a_newer_one() {
     let data = tempfile::tempdir().expect("a folder");
-    let [a, b, c] = three_nodes(data.path());
+    let [a, b, c] = three_spread_nodes(data.path());
     let (mut client, keys) = (a.client(), (0..120).map(|n| format!("key-{n}")).collect::<Vec<_>>());
     c.signal("STOP");
     let old = |(n, key): (usize, &String)| match n % 2 {
