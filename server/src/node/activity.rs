@@ -39,7 +39,7 @@ struct WorkerActivity {
     probe: OnceLock<ThreadProbe>,
 }
 
-/// What the workers and the network thread know of each other.
+/// The liveness state that the workers and the network thread share.
 #[derive(Debug)]
 pub(crate) struct Activity {
     workers: Vec<WorkerActivity>,

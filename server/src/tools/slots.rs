@@ -57,7 +57,8 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
         return findings;
     }
     let is_one_slot = items_in(&status, "gathered").iter().any(|rule| field(rule, "keys") == "ALL");
-    if field(&status, "policy") == "unset" && owners > 1 && has_all_keys && !is_one_slot {
+    let is_small_cluster = owners > 1 && has_all_keys;
+    if field(&status, "policy") == "unset" && is_small_cluster && !is_one_slot {
         let text = "keys are spread over slots, although every node holds them all: DOT.SLOTS DEFAULT gives them the order and \
                     atomicity of one Redis until the cluster grows, and DOT.SLOTS SPREAD ALL keeps all cores in use";
         findings.push(Finding { text: text.to_owned(), needs_attention: false });

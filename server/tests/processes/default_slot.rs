@@ -122,7 +122,8 @@ fn five_nodes_that_start_at_once_lose_no_write_and_end_with_spread_keys() {
             }
             count
         });
-        let (data, a) = (data.path(), &a);
+        let data = data.path();
+        let a = &a;
         let others = ["b", "c", "d", "e"].map(|name| scope.spawn(move || join(data, name, a, &[])));
         let others = others.map(|node| node.join().unwrap());
         a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("filling\n0\ngiving-away\n0").count() == 5);

@@ -18,7 +18,7 @@ type Calls = ((u16, bool), u32, Duration);
 #[derive(Default)]
 pub(super) struct CallStats {
     calls: SmallVec<[Calls; 8]>,
-    /// What must stay in one slot for the script to work once the keys are spread.
+    /// The key sets that must stay in one slot for the script to work once the keys are spread.
     need: Need,
 }
 

@@ -38,7 +38,11 @@ pub(super) async fn run(node: &Arc<Node>) {
         }
         let roster = roster(&view);
         let is_driver = roster.has_majority() && roster.alive.first() == Some(&node.id);
-        if !is_driver || (due == DefaultMove::Spread && unsettled_at.elapsed() < REST_TIME && has_keys(node).await) {
+        if !is_driver {
+            continue;
+        }
+        let is_early_spread = due == DefaultMove::Spread && unsettled_at.elapsed() < REST_TIME;
+        if is_early_spread && has_keys(node).await {
             continue;
         }
         let failure = perform(due, node).await.err();
