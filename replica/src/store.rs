@@ -1,5 +1,7 @@
 //! The storage interface. An event reads records while it is handled, and writes one atomic batch at the end.
 
+#[cfg(test)]
+pub(crate) mod counting;
 mod scan;
 mod table;
 mod tree;

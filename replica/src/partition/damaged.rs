@@ -18,6 +18,7 @@ use crate::record::{self, KeyRecord};
 use crate::store::Txn;
 
 /// Totals computed by reading every cell of a key.
+#[derive(Default)]
 pub(super) struct Recount {
     /// A key record whose counts and digest are recomputed from the stored elements.
     pub(super) record: KeyRecord,

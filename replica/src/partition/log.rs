@@ -303,41 +303,17 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::{Cell, RefCell};
+    use std::cell::RefCell;
 
     use uuid::Uuid;
 
     use super::RECORDS_PER_STEP;
     use crate::context::Context;
-    use crate::error::StoreError;
     use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
     use crate::partition::Partition;
     use crate::record::DotTable;
-    use crate::store::{MemoryStore, Store, Table, Txn, Visit};
-
-    /// A store that counts the records which its scans pass.
-    #[derive(Default)]
-    struct CountingStore {
-        records: MemoryStore,
-        passed: Cell<usize>,
-    }
-
-    impl Store for CountingStore {
-        fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-            self.records.get(key)
-        }
-
-        fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-            self.records.scan(prefix, from, &mut |path, value| {
-                self.passed.set(self.passed.get() + 1);
-                visit(path, value)
-            })
-        }
-
-        fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-            self.records.scan_back(prefix, before, visit)
-        }
-    }
+    use crate::store::counting::CountingStore;
+    use crate::store::{Table, Txn};
 
     fn dot(node: u128, counter: u64) -> Dot {
         Dot { actor: Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(1) }, counter }

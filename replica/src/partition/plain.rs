@@ -133,6 +133,12 @@ impl PlainKey {
     pub(super) fn size(&self) -> (Option<CellKind>, u64) {
         (self.kind(), self.head.present.map_or(0, |(_, count)| count))
     }
+
+    /// Returns whether the key has cells with records of their own.
+    #[inline]
+    pub(super) fn has_cells(&self) -> bool {
+        self.head.cell_count > 0
+    }
 }
 
 /// Returns the value that a client sees, unless a label may change it.

@@ -253,9 +253,9 @@ impl Scanner<'_> {
 
     /// Scans the store and the table together, ascending, and reconciles them where they must be equal and are not.
     /// Returns the number of records that only the table has intact.
-    pub(super) fn verify(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<usize, StoreError> {
-        let end = span_end(self.prefix);
-        let span = (from.max(self.prefix), end.as_deref());
+    pub(super) fn verify(&self, (from, end): Span<'_>, visit: &mut Visit<'_>) -> Result<usize, StoreError> {
+        let prefix_end = span_end(self.prefix);
+        let span = (from.max(self.prefix), end.or(prefix_end.as_deref()));
         let stored_checkpoint = self.table.borrow().stored_checkpoint();
         let tree = self.snapshot();
         let mut records = TreeRecords::new(&tree, span, Direction::Ascending);

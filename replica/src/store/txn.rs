@@ -295,8 +295,19 @@ impl<'s> Txn<'s> {
     /// As [`Txn::scan`], but reads the store also where the table is complete, and keeps nothing. A record that the store
     /// has lost is written again from the table.
     pub(crate) fn scan_stored(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        self.scan_stored_before(prefix, from, None, visit)
+    }
+
+    /// As [`Txn::scan_stored`]. It does not search beyond `end`, which has the prefix.
+    pub(crate) fn scan_stored_before(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
         self.counted(visit, |visit| {
-            let restored = self.scanner(prefix, Direction::Ascending).verify(from, visit)?;
+            let restored = self.scanner(prefix, Direction::Ascending).verify((from, end), visit)?;
             self.restored_records.set(self.restored_records.get() + restored);
             Ok(())
         })

@@ -41,13 +41,13 @@ fn measure(directory: &Path, layout: &str, keys: usize) -> Figures {
     let mut client = connect(port);
     client.run("GET key:1");
     figures.push(("restart", began.elapsed().as_secs_f64(), peak_mb(&server)));
-    figures.push(step("scan", &server, || assert_eq!(scan(&mut client), keys)));
-    figures.push(step("save", &server, || drop(client.run("SAVE"))));
-    // With a limit, the scrub that follows a start runs as fast as it can.
+    // With a limit, the scrub that follows a start runs as fast as it can. It comes first, or it would slow other steps.
     figures.push(step("scrub", &server, || {
         client.run("CONFIG SET maxdisk 1000gb");
         until(|| client.run("DOT.STATUS").contains("under-way\n0"));
     }));
+    figures.push(step("scan", &server, || assert_eq!(scan(&mut client), keys)));
+    figures.push(step("save", &server, || drop(client.run("SAVE"))));
 
     let began = Instant::now();
     let (second, ..) = start("b", &["--join", &peer]);
@@ -79,7 +79,11 @@ fn step(name: &'static str, server: &Server, work: impl FnOnce()) -> (&'static s
     std::fs::write(format!("/proc/{}/clear_refs", server.0.id()), "5").expect("/proc is writable");
     let began = Instant::now();
     work();
-    (name, began.elapsed().as_secs_f64(), peak_mb(server))
+    let seconds = began.elapsed().as_secs_f64();
+    let mb = peak_mb(server);
+    // A run with ten million keys is long.
+    eprintln!("{name}: {seconds:.1} s, {mb:.0} MB");
+    (name, seconds, mb)
 }
 
 fn peak_mb(server: &Server) -> f64 {

@@ -349,9 +349,6 @@ impl Keys<'_, '_> {
         let prefix = record::feed_entries(self.partition(), hidden_key);
         let mut step = |path: &[u8], record: &[u8]| -> Result<ControlFlow<Option<Dot>>, StoreError> {
             let dot = DotTable::dot_in(path)?;
-            if dot > last {
-                return Ok(ControlFlow::Break(None));
-            }
             let found;
             let key = match record::check_version(record) {
                 Ok(key) => key,
@@ -364,7 +361,10 @@ impl Keys<'_, '_> {
             Ok(if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(Some(dot)) })
         };
         let mut end = Ok(None);
-        self.txn.scan(&prefix, &[&prefix[..], &record::dot_bytes(&first)].concat(), &mut |path, record| {
+        // The scan has an end, or each interval would search all the deleted entries that follow it.
+        let from = [&prefix[..], &record::dot_bytes(&first)].concat();
+        let after_last = [&prefix[..], &record::dot_bytes(&last), &[0]].concat();
+        self.txn.scan_between(&prefix, &from[..]..&after_last[..], &mut |path, record| {
             end = match step(path, record) {
                 Ok(ControlFlow::Continue(())) => return ControlFlow::Continue(()),
                 Ok(ControlFlow::Break(dot)) => Ok(dot),

@@ -114,6 +114,8 @@ impl Keys<'_, '_> {
         visit: &mut VisitValues<'_>,
     ) -> Result<(), StoreError> {
         match self.open_plain(&self.locate(key)?)? {
+            // This saves a scan, which reads the store if the cache is cold.
+            Some(open) if !open.has_cells() => Ok(()),
             Some(mut open) => self.partitions.current().walk_values(self.txn, open.cell_path(kind, b""), start, visit),
             None => self.walk(key, kind, start, &mut |name, cell| visit_siblings(name, cell, visit)),
         }

@@ -38,6 +38,13 @@ pub(crate) struct ScrubReport {
 /// The path of a key's record, and the record unless it is lost.
 type KeyToScrub = (Vec<u8>, Option<Vec<u8>>);
 
+/// What a scan has shown of a key's cells before the key is scrubbed.
+#[derive(Clone, Copy)]
+enum Cells {
+    None,
+    Unknown,
+}
+
 impl ScrubReport {
     /// Adds the records that the store has lost while the table had them.
     fn with_restored(mut self, txn: &Txn<'_>) -> Self {
@@ -78,7 +85,7 @@ impl Partition {
         let mut report = ScrubReport::default();
         for next in self.next_to_scrub(txn, 0)?.0 {
             self.adopt_orphans(txn, Some(&next.0), &mut report)?;
-            self.scrub_path(txn, next, &mut report)?;
+            self.scrub_path(txn, next, Cells::Unknown, &mut report)?;
         }
         Ok(report.with_restored(txn))
     }
@@ -93,20 +100,29 @@ impl Partition {
         let mut report = ScrubReport::default();
         let (records, has_more) = self.next_to_scrub(txn, budget_bytes)?;
         let mut left = records.len() + usize::from(has_more);
+        let last_path = records.last().map(|(path, _)| path.clone()).unwrap_or_default();
+        // A scan of the store costs more than all else that is done for a string. So one scan finds the next key with
+        // cells, and the keys before it need none.
+        let mut next_with_cells = Vec::new();
         for next in records {
             if report.scanned_bytes >= budget_bytes {
                 break;
             }
+            if next_with_cells < next.0 {
+                next_with_cells = self.next_key_with_cells(txn, &last_path)?;
+            }
+            if next_with_cells < next.0 {
+                self.adopt_orphans(txn, Some(&next.0), &mut report)?;
+            }
             let decoded = next.1.as_ref().and_then(|stored| key::unpack(stored, &self.actors).ok());
             if decoded.is_some_and(|record| record.cell_count > max_cells) {
-                self.adopt_orphans(txn, Some(&next.0), &mut report)?;
                 self.scrub_large_key(txn, next, max_cells, &mut report)?;
                 report.scanned_bytes = report.scanned_bytes.max(budget_bytes);
                 break;
             }
             left -= 1;
-            self.adopt_orphans(txn, Some(&next.0), &mut report)?;
-            self.scrub_path(txn, next, &mut report)?;
+            let cells = if next.0 < next_with_cells { Cells::None } else { Cells::Unknown };
+            self.scrub_path(txn, next, cells, &mut report)?;
         }
         if left == 0 {
             self.adopt_orphans(txn, None, &mut report)?;
@@ -127,15 +143,37 @@ impl Partition {
         Ok(report.with_restored(txn))
     }
 
+    /// Returns the path of the record of the next key that has cells, whether or not that record exists. If there is no
+    /// such key up to `last_path`, it returns a path after that.
+    fn next_key_with_cells(&self, txn: &Txn<'_>, last_path: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let from = self.first_unscrubbed_cell()?;
+        let end = record::after_cells(self.id, record::key_in(last_path)?);
+        let mut found = Ok([last_path, &[0]].concat());
+        txn.scan_stored_before(&record::all_cells(self.id), &from, Some(&end), &mut |path, _| {
+            found = record::key_in(path).map(|key| record::key_record(self.id, key));
+            ControlFlow::Break(())
+        })?;
+        found
+    }
+
+    /// Returns the path at which the cells of the keys that are not scrubbed yet begin.
+    fn first_unscrubbed_cell(&self) -> Result<Vec<u8>, StoreError> {
+        match self.checksums.scrub.as_ref().and_then(|pass| pass.last_path.as_deref()) {
+            Some(last_path) => Ok(record::after_cells(self.id, record::key_in(last_path)?)),
+            None => Ok(record::all_cells(self.id)),
+        }
+    }
+
     /// Scrubs one key.
     fn scrub_path(
         &mut self,
         txn: &mut Txn<'_>,
         (path, stored): KeyToScrub,
+        cells: Cells,
         report: &mut ScrubReport,
     ) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
-        let (digest, is_present, size) = self.scrub_key(txn, (&path, stored.as_deref()), &key, report)?;
+        let (digest, is_present, size) = self.scrub_key(txn, (&path, stored.as_deref()), &key, cells, report)?;
         self.count_scrubbed((path, &key), digest, is_present, size);
         Ok(())
     }
@@ -191,15 +229,12 @@ impl Partition {
     ) -> Result<(), StoreError> {
         let prefix = record::all_cells(self.id);
         loop {
-            let last = self.checksums.scrub.as_ref().and_then(|pass| pass.last_path.as_deref());
-            let from = last
-                .map_or(Ok(prefix.clone()), |path| record::key_in(path).map(|key| record::after_cells(self.id, key)))?;
+            let from = self.first_unscrubbed_cell()?;
             let mut next = None;
             let mut take_first = |path: &[u8], _: &[u8]| {
                 next = Some(record::key_in(path).map(<[u8]>::to_vec));
                 ControlFlow::Break(())
             };
-            // Without an end, each string key would search all of the partition for the next collection.
             match upto {
                 Some(upto) => {
                     let end = record::cells(self.id, record::key_in(upto)?);
@@ -210,7 +245,7 @@ impl Partition {
             let Some(key) = next.transpose()? else { return Ok(()) };
             let path = record::key_record(self.id, &key);
             report.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
-            self.scrub_path(txn, (path, None), report)?;
+            self.scrub_path(txn, (path, None), Cells::Unknown, report)?;
         }
     }
 
@@ -220,6 +255,7 @@ impl Partition {
         txn: &mut Txn<'_>,
         (path, stored): (&[u8], Option<&[u8]>),
         key: &[u8],
+        cells: Cells,
         report: &mut ScrubReport,
     ) -> Result<(u64, bool, Growth), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
@@ -236,8 +272,10 @@ impl Partition {
         let mut summary = self.checksums.cell_summary.clone();
         summary.add(open.key_hash, &open.record.value.live, &self.meta.clock);
         self.index_scrubbed_key(key, &open.record);
-        let Recount { record: actual, bytes: of_cells, large_cells, damaged_cells } =
-            self.recount_with(txn, key, |live| summary.add(open.key_hash, live, &self.meta.clock))?;
+        let Recount { record: actual, bytes: of_cells, large_cells, damaged_cells } = match cells {
+            Cells::None => Recount::default(),
+            Cells::Unknown => self.recount_with(txn, key, |live| summary.add(open.key_hash, live, &self.meta.clock))?,
+        };
         self.checksums.cell_summary = summary;
         report.scanned_bytes += KEY_COST_BYTES + key::size_of(&open.record.value) + of_cells as usize;
         bytes += of_cells;
@@ -269,5 +307,66 @@ impl Partition {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
         Ok((digest, is_present, Growth::new(path, bytes as i64, large_cells, 0, cell_count)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use crdt::{Content, Hlc};
+
+    use crate::context::Context;
+    use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
+    use crate::message::Change;
+    use crate::model::place::{CellId, Place};
+    use crate::partition::Partition;
+    use crate::record;
+    use crate::store::counting::CountingStore;
+    use crate::store::{Table, Txn};
+
+    const KEYS: u64 = 1_000;
+    /// One key in this many is a hash.
+    const HASH_EVERY: u64 = 100;
+
+    fn actor(node: u128) -> Actor {
+        Actor { node: NodeId(uuid::Uuid::from_u128(node)), incarnation: Incarnation(1) }
+    }
+
+    fn write(number: u64) -> Change {
+        let cell = if number.is_multiple_of(HASH_EVERY) { CellId::field(b"name") } else { CellId::value() };
+        Change {
+            place: Place::Cell(number.to_string().into_bytes(), cell),
+            dot: Dot::new(actor(2), number),
+            entry: Some(Entry { at: Hlc(number), content: Content::Value { bytes: b"v".to_vec(), seen: Vec::new() } }),
+            seen: Context::new(),
+        }
+    }
+
+    #[test]
+    fn scrub_of_a_cold_store_scans_only_for_collections_and_finds_those_without_a_record() {
+        let id = PartitionId::new(3).unwrap();
+        let mut store = CountingStore::default();
+        let mut table = RefCell::new(Table::new([id]));
+        let mut partition = Partition::load(id, actor(1), crate::Settings::default().limits(), &store).unwrap();
+        let mut txn = Txn::new(&store, &table);
+        partition.apply_delta(&mut txn, &(1..=KEYS).map(write).collect::<Vec<_>>()).unwrap();
+        partition.commit(&mut txn);
+        txn.commit();
+        table.get_mut().take_dirty(id, &mut |change| store.records.change(change));
+        table.get_mut().end_checkpoint();
+        table.get_mut().forget(id);
+        for lost in [&b"300"[..], b"700"] {
+            store.records.change(crate::wal::Change::edit(&record::key_record(id, lost), None));
+        }
+
+        store.scans.set(0);
+        let report = partition.scrub(&mut Txn::new(&store, &table), usize::MAX, u64::MAX).unwrap();
+
+        assert!(report.is_done);
+        let missing = report.damage.iter().filter(|damage| damage.ends_with("is missing"));
+        assert_eq!(missing.count(), 2, "{:?}", report.damage);
+        assert_eq!(partition.live_keys(), KEYS);
+        assert!(store.scans.get() < 4 * (KEYS / HASH_EVERY) as usize, "{}", store.scans.get());
     }
 }
