@@ -22,14 +22,13 @@ const PULL_AFTER_MS: u64 = 50;
 const REPORT_AFTER_MS: u64 = 200;
 /// The most held deltas whose arrival a core remembers. Older ones are reported as waiting, and not acknowledged later.
 const MAX_ARRIVALS: usize = 32_768;
-/// One slice of a step applies this many times the size of a page.
-const PAGES_PER_SLICE: usize = 2;
-/// The least size that a piece counts for in a slice, as a share of a page.
+/// A slice applies about the size of one page, because a request that this node passes on waits for several slices. A piece counts
+/// as at least this share of it.
 const MAX_PIECES_PER_PAGE: usize = 256;
 /// The pause between two slices, which leaves time for clients.
 const SLICE_PAUSE_MS: u64 = 1;
 /// After this many slices, the next waits for the disk, which bounds the edits in memory.
-const SLICES_PER_FLUSH: u64 = 32;
+const SLICES_PER_FLUSH: u64 = 64;
 /// The default limit on the size of a core's held deltas.
 const HELD_LIMIT_BYTES: u64 = 256 * 1024 * 1024;
 
@@ -148,7 +147,7 @@ impl Core {
     pub(super) fn apply_ready(&mut self, turn: &mut TurnState<'_>) {
         if self.waiting.next_ms(self.flushed_batch).is_some_and(|next_ms| next_ms <= turn.now.mono_ms) {
             self.waiting.next_slice_ms = turn.now.mono_ms + SLICE_PAUSE_MS;
-            let mut bytes_left = self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE);
+            let mut bytes_left = self.settings.answer_bytes;
             while bytes_left > 0
                 && let Some(partition) = self.waiting.ready.pop_first()
             {
@@ -168,7 +167,8 @@ impl Core {
         if local.is_in_step() {
             self.waiting.mark_ready(partition);
         } else {
-            self.apply_slice(turn, partition, &mut self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE));
+            let mut bytes_left = self.settings.answer_bytes;
+            self.apply_slice(turn, partition, &mut bytes_left);
         }
     }
 

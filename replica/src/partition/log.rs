@@ -207,7 +207,8 @@ impl Partition {
     }
 
     fn prune_all_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        if self.log.has_prunable() {
+        // Requests wait behind the slices of a catch-up already, so the pruning follows it.
+        if self.log.has_prunable() && !self.is_in_step() {
             let pruned = self.prune_log(txn, &self.log.prunable_dots.clone())?;
             self.log.prunable_dots = self.log.prunable_dots.minus(&pruned);
         }

@@ -6,6 +6,7 @@ mod groups;
 mod ledger;
 pub(crate) mod leftovers;
 mod loans;
+mod pool;
 mod retractions;
 pub(crate) mod search;
 mod survey;

@@ -27,6 +27,12 @@ pub(super) struct Piece {
     retractions: Vec<Retraction>,
 }
 
+impl Piece {
+    pub(super) fn is_empty(&self) -> bool {
+        self.removal.cells.is_empty() && self.removal.retractions.is_empty()
+    }
+}
+
 /// The result of a probe: the ledger's state, and those of the keys that the partition stores.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Probed {

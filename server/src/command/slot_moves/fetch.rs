@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use replica::{ByteString, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::command::slot_moves::pool;
 use crate::command::slot_moves::transfer::{Failed, Mover, reachable_owners};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
@@ -58,6 +59,9 @@ fn refusal(why: &str) -> Reply {
 pub(crate) async fn fetch(names: &[Vec<u8>], node: &Node) -> Result<(), Failed> {
     let mover = Mover::new(node, node);
     let missing: Vec<Vec<u8>> = names.iter().filter(|name| node.may_be_in_transit(name)).cloned().collect();
+    if (1..=KEYS_AT_ONCE).contains(&missing.len()) {
+        pool::fetch(&missing, &mover).await;
+    }
     for names in missing.chunks(KEYS_AT_ONCE) {
         let _claim = node.slot_moves.arrivals.claim(names).await;
         let ways = ways_of(names, node);

@@ -15,7 +15,7 @@ use replica::{Answer, ByteString, CellId, Context, Operation, PartitionId, Quoru
 use serde::de::DeserializeOwned;
 
 use crate::command::slot_moves::calls::{Piece, Probed, Remains, TransferCall};
-use crate::command::slot_moves::ledger::{Names, Receipt, Removals, Scope};
+use crate::command::slot_moves::ledger::{Names, Receipt, Removals, Scope, Stamp};
 use crate::keyspace::slots::protocol::Period;
 use crate::node::Node;
 use crate::node::slot_moves::roster;
@@ -84,7 +84,7 @@ impl<'n, T: Transport> Mover<'n, T> {
         Self { node, transport, period: node.slots.known().state.period(), batch_bytes: BATCH_BYTES }
     }
 
-    fn has_majority(&self) -> bool {
+    pub(super) fn has_majority(&self) -> bool {
         roster(&self.transport.view()).has_majority()
     }
 
@@ -225,22 +225,34 @@ impl<'n, T: Transport> Mover<'n, T> {
             return Ok(again);
         };
         let rest = Rest::after(&pieces);
-        pieces.retain(|piece| !piece.removal.cells.is_empty() || !piece.removal.retractions.is_empty());
+        pieces.retain(|piece| !piece.is_empty());
         if pieces.is_empty() {
             return Ok(rest);
         }
+        let Some(receipt) = self.deliver(source, target, stamp, pieces).await? else { return Ok(again) };
+        self.finish(target, receipt).await?;
+        Ok(rest)
+    }
+
+    /// Stores pieces at their target, and returns the receipt. Returns `None` if the target may have got any since the stamp.
+    pub(super) async fn deliver(
+        &self,
+        source: PartitionId,
+        target: PartitionId,
+        stamp: Stamp,
+        pieces: Vec<Piece>,
+    ) -> Result<Option<Receipt>, Failed> {
         let removals: Removals = pieces.iter().map(|piece| piece.removal.clone()).collect();
         let bytes: usize = pieces.iter().map(|piece| piece.removal.name.0.len() + piece.cargo.size_bytes()).sum();
         let id = uuid::Uuid::new_v4().as_u64_pair().1;
         if !self.call::<bool>(target, TransferCall::Deliver { id, source, stamp, pieces }).await? {
-            return Ok(again);
+            return Ok(None);
         }
         self.node.slot_moves.progress(self.period.rules, |progress| {
             progress.keys += removals.iter().filter(|removal| !removal.is_partial).count() as u64;
             progress.bytes += bytes as u64;
         });
-        self.finish(target, Receipt { id, source, removals, dots: Context::new() }).await?;
-        Ok(rest)
+        Ok(Some(Receipt { id, source, removals, dots: Context::new() }))
     }
 
     async fn finish(&self, target: PartitionId, receipt: Receipt) -> Result<(), Failed> {

@@ -20,6 +20,8 @@ struct Inner {
     claimed: HashSet<u128>,
     /// The keys that scripts have met without declaring them.
     wanted: BTreeSet<Vec<u8>>,
+    /// The keys of the commands that wait for the next round of fetches.
+    pooled: Vec<Vec<u8>>,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(crate) struct Arrivals {
     inner: Mutex<Inner>,
     claim_ended: Notify,
     has_wanted: Notify,
+    /// The command that has this fetches the pooled keys.
+    pub(crate) round: tokio::sync::Mutex<()>,
 }
 
 /// The right to fetch some keys. Other commands on them wait, instead of doing the same work.
@@ -86,6 +90,17 @@ impl Arrivals {
             }
             ended.await;
         }
+    }
+
+    pub(crate) fn add_to_pool(&self, names: &[Vec<u8>]) {
+        let mut inner = self.lock();
+        if inner.pooled.len() < MAX_KEYS {
+            inner.pooled.extend_from_slice(names);
+        }
+    }
+
+    pub(crate) fn take_pool(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.lock().pooled)
     }
 
     /// Has keys fetched in the background.
