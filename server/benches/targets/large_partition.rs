@@ -46,7 +46,7 @@ fn measure(directory: &Path, layout: &str, keys: usize) -> Figures {
         client.run("CONFIG SET maxdisk 1000gb");
         until(|| client.run("DOT.STATUS").contains("under-way\n0"));
     }));
-    figures.push(step("scan", &server, || assert_eq!(scan(&mut client), keys)));
+    figures.push(step("scan", &server, || scan(&mut client, keys)));
     figures.push(step("save", &server, || drop(client.run("SAVE"))));
 
     let began = Instant::now();
@@ -109,16 +109,19 @@ fn load(client: &mut Client, keys: usize) {
     client.run("WAITAOF 1 0 0");
 }
 
-/// Returns the number of keys that a scan finds.
-fn scan(client: &mut Client) -> usize {
+/// Scans all keys, and checks that none is missing. As in Redis, one may come twice.
+fn scan(client: &mut Client, keys: usize) {
     let mut cursor = "0".to_owned();
-    let mut count = 0;
+    let mut is_found = vec![false; keys];
     loop {
         let page = client.call_frame(&["SCAN", &cursor, "COUNT", "1000"]);
         cursor = page.items()[0].text();
-        count += page.items()[1].items().len();
+        for key in page.items()[1].items() {
+            is_found[key.text()["key:".len()..].parse::<usize>().expect("a number")] = true;
+        }
         if cursor == "0" {
-            return count;
+            break;
         }
     }
+    assert!(!is_found.contains(&false), "the scan has missed a key");
 }
