@@ -122,8 +122,10 @@ impl Capabilities {
     pub const BUSY_NOTICES: Self = Self(35_184_372_088_832);
     /// Its application gathers all keys while every node holds every key, and spreads them when the cluster grows.
     pub const DEFAULT_SLOT: Self = Self(70_368_744_177_664);
+    /// Its application describes its copy of a key, and counts the conflicts of devices' documents apart.
+    pub const DESCRIPTIONS: Self = Self(140_737_488_355_328);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::DEFAULT_SLOT.with_earlier();
+    pub const OURS: Self = Self::DESCRIPTIONS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

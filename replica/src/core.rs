@@ -18,6 +18,7 @@ mod interface;
 mod jobs;
 mod live_holders;
 mod moves;
+mod own_copy;
 mod patches;
 mod previous_owners;
 mod read_budget;

@@ -2,6 +2,8 @@
 //!
 //! The methods of [`Edit`] are generic. As values, the edits are compiled here and not again in the server.
 
+use std::collections::BTreeMap;
+
 use causal::ActorId;
 use serde_json::Value;
 
@@ -31,6 +33,15 @@ pub enum Change {
     Insert(usize, Vec<Value>),
 }
 
+/// Resolves the conflicts with these ids, each to the value with this index. Returns how many it has found. Restoring a removed
+/// element or a lost move must be the only choice of its edit.
+///
+/// # Errors
+/// Those of [`Edit::resolve`].
+pub fn resolve_each(root: &mut Edit<'_, Json>, choices: BTreeMap<String, usize>) -> Result<usize, Error<ActorId>> {
+    root.resolve_each(choices)
+}
+
 impl Change {
     /// Makes the edit at a path below the root.
     ///
@@ -58,5 +69,69 @@ impl Change {
                 Ok(())
             }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use serde_json::json;
+
+    use super::resolve_each;
+    use crate::prelude::{Durable, sync};
+    use crate::{Edit, Json, PathSegment};
+
+    fn random_edit(root: &mut Edit<'_, Json>, rng: &mut fastrand::Rng) {
+        let mut place = |depth: usize| {
+            let list = PathSegment::Name(["x", "y"][rng.usize(..2)].into());
+            let member = PathSegment::Name(["a", "b"][rng.usize(..2)].into());
+            [list, PathSegment::Index(rng.usize(..3)), member][..depth].to_vec()
+        };
+        let (list, element, other, member) = (place(1), place(2), place(2), place(3));
+        // An edit of a place that is gone fails, and changes nothing.
+        let _outcome = match rng.u8(..12) {
+            0 => root.remove_at(&list),
+            1 | 2 => root.remove_at(&element),
+            3 => root.remove_at(&member),
+            4..=6 => root.move_value(&element, &other),
+            _ => root.at(&member, |place| place.set(rng.u32(..))),
+        };
+    }
+
+    #[test]
+    fn resolving_in_one_edit_equals_resolving_one_by_one() {
+        let mut kinds = BTreeSet::new();
+        for seed in 0..seeds::count(300) {
+            let rng = &mut fastrand::Rng::with_seed(seed);
+            let [mut a, mut b] = [(); 2].map(|()| Durable::<Json, _>::in_memory());
+            let list =
+                |name: &str| (0..4).map(|at| json!({"id": format!("{name}{at}"), "a": 0, "b": 0})).collect::<Vec<_>>();
+            a.edit(|root| root.set(json!({"x": list("x"), "y": list("y")}))).unwrap();
+            sync(&mut a, &mut b).unwrap();
+            for replica in [&mut a, &mut b] {
+                for _ in 0..6 {
+                    let _outcome = replica.edit(|root| {
+                        random_edit(root, rng);
+                        Ok(())
+                    });
+                }
+            }
+            sync(&mut a, &mut b).unwrap();
+            sync(&mut a, &mut b).unwrap();
+
+            let conflicts = a.all_conflicts();
+            kinds.extend(conflicts.iter().map(|conflict| conflict.kind.name()));
+            let choice = |it: &crate::Conflict| match it.kind {
+                crate::ConflictKind::Move | crate::ConflictKind::RemovedElement => 0,
+                _ => seed as usize % 2,
+            };
+            let choices: BTreeMap<_, _> = conflicts.iter().map(|it| (it.id.clone(), choice(it))).collect();
+            let together = a.edit(|root| resolve_each(root, choices)).unwrap();
+            let singly = conflicts.iter().filter(|it| b.edit(|root| root.resolve(&it.id, choice(it))).unwrap()).count();
+            assert_eq!((together, a.to_value()), (singly, b.to_value()), "seed {seed}");
+            assert_eq!(a.all_conflicts().len(), b.all_conflicts().len(), "seed {seed}");
+        }
+        assert!(kinds.len() >= 4, "{kinds:?}");
     }
 }

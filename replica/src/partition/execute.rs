@@ -129,10 +129,20 @@ impl Partition {
         procedures: &dyn Procedures,
         env: WriteEnv,
     ) -> Result<ByteString, Failure> {
+        self.read_keys(txn, env, |keys| procedures.look(&call.0, keys)).map(ByteString)
+    }
+
+    /// Passes the keys to `read`, which cannot write them.
+    pub(crate) fn read_keys<R>(
+        &mut self,
+        txn: &mut Txn<'_>,
+        env: WriteEnv,
+        read: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
         let mut pending = PendingWrite::new(env);
         let mut keys = Keys::new(self, txn, &mut pending).into_read_only();
-        let reply = procedures.look(&call.0, &mut keys);
-        keys.finish(reply).map(ByteString)
+        let result = read(&mut keys);
+        keys.finish(result)
     }
 }
 

@@ -216,7 +216,10 @@ impl Partition {
         // Of several events of one command, the first has seen the old dots, and the next only the first.
         let unseen = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
         let is_concurrent = |dot: &Dot| !is_of_delta(dot) && unseen.clone().all(|change| !change.seen.contains(dot));
-        let merges = cell.state.live.dots().any(is_concurrent);
+        // An author that has seen another type removes it first, so one that is still here is concurrent too.
+        let is_new_type =
+            id.kind.makes_key() && cell.state.live.is_empty() && open.record.live_cells_by_kind.of(id.kind) == 0;
+        let merges = cell.state.live.dots().any(is_concurrent) || (is_new_type && open.record.is_present());
         // Equal siblings count as one, so the note of a merge needs the bytes of a large value.
         if merges
             && id.kind == CellKind::Value

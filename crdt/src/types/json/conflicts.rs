@@ -383,11 +383,50 @@ impl<A: Actor> Edit<'_, Json<A>> {
         else {
             return Ok(false);
         };
+        self.choose_or_fail(&root, &found, choice).map(|()| true)
+    }
+
+    /// As [`Self::resolve`] for each id. Returns how many conflicts it has found.
+    ///
+    /// One search serves all conflicts that cannot affect each other. Those around or inside one that was just resolved wait
+    /// for the next search, since their ids may have changed.
+    ///
+    /// A removed element or a lost move is restored at an index from before the edit, so each of those needs an edit to itself.
+    #[cfg(feature = "hub")]
+    pub(crate) fn resolve_each(
+        &mut self,
+        mut choices: std::collections::BTreeMap<String, usize>,
+    ) -> Result<usize, Error<A>> {
+        let derivation = self.session.derivation;
+        let wanted = choices.len();
+        loop {
+            let root = self.contents();
+            let mut last_address: Option<Address<A>> = None;
+            let mut has_deferred = false;
+            // The search lists a place before those inside it, so only the last resolved one can be around the next.
+            for found in root.questions(derivation) {
+                let id = found.id(derivation);
+                let Some(&choice) = choices.get(&id) else { continue };
+                if last_address.as_ref().is_some_and(|last| found.address.starts_with(last)) {
+                    has_deferred = true;
+                    continue;
+                }
+                self.choose_or_fail(&root, &found, choice)?;
+                choices.remove(&id);
+                last_address = Some(found.address);
+            }
+            if !has_deferred {
+                return Ok(wanted - choices.len());
+            }
+        }
+    }
+
+    fn choose_or_fail(&mut self, root: &Json<A>, found: &Found<'_, A>, choice: usize) -> Result<(), Error<A>> {
         let len = if found.kind == ConflictKind::Move { 2 } else { found.values.len() };
         if choice >= len {
             return Err(Error::OutOfRange { index: choice, len });
         }
-        self.or_fail_all(|edit| edit.choose(&root, &found, choice)).map(|()| true)
+        self.or_fail_all(|edit| edit.choose(root, found, choice))
     }
 
     /// Resolves a conflict in favour of its second value, the first that does not show.
