@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has found damaged records, which a restart repairs"}
       - alert: DottedConflicts
-        expr: max by (job) (dotted_conflict_keys) > 0
+        expr: max by (job) (dotted_conflict_keys - dotted_device_conflict_keys) > 0
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} keys hold concurrent writes that plain reads hide: run dotted conflicts"}

@@ -17,7 +17,7 @@ pub(crate) mod watches;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::Namespace;
 use tokio::sync::Notify;
@@ -219,6 +219,15 @@ impl Client {
     /// Sets the client's user.
     pub fn belong_to(&self, user: &str) {
         self.with(|state| user.clone_into(&mut state.user));
+    }
+
+    pub(crate) fn user_name(&self) -> String {
+        self.with(|state| state.user.clone())
+    }
+
+    /// Returns the time since it connected.
+    pub(crate) fn age(&self) -> Duration {
+        self.since.elapsed()
     }
 
     /// Returns whether the client is logged in as this user.

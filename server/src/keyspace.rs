@@ -3,6 +3,7 @@
 pub mod buckets;
 pub(crate) mod collection;
 pub mod cursors;
+pub(crate) mod description;
 pub(crate) mod document;
 pub mod dump;
 pub(crate) mod feeds;

@@ -2,4 +2,5 @@
 
 pub mod address;
 pub(crate) mod arrival;
+pub(crate) mod browser;
 pub mod tls;

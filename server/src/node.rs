@@ -6,6 +6,7 @@ pub(crate) mod budget;
 mod clock;
 pub(crate) mod conditions;
 pub(crate) mod conflicts;
+pub(crate) mod copies;
 pub(crate) mod cross_slot;
 pub(crate) mod default_slot;
 pub mod drain;
@@ -40,7 +41,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use replica::{Capabilities, Event, Failure, Keys, MergeReport, Namespace, NodeId, Procedures, ReadBudget};
+use replica::{Capabilities, Event, Failure, Keys, MergeReport, NodeId, Procedures, ReadBudget};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::acl::Acl;
@@ -61,7 +62,6 @@ use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::document::{Documents, OpenDocument};
 use crate::keyspace::functions::Functions;
-use crate::keyspace::merge_report;
 use crate::keyspace::pinned_scripts::PinnedScripts;
 use crate::keyspace::scripts::Scripts;
 use crate::keyspace::slots::Slots;
@@ -382,14 +382,9 @@ impl Node {
         self.pubsub.publish(topic, channel, message)
     }
 
-    pub(crate) fn publish_merge(&self, report: &MergeReport) {
+    /// Counts a merge, and sends its keyspace notifications.
+    pub(crate) fn note_merge(&self, report: &MergeReport) {
         self.merges.fetch_add(1, Ordering::Relaxed);
         self.notifications.tell_merge(report, self);
-        if !self.pubsub.is_idle() {
-            let payload = merge_report::describe(report, &self.view());
-            self.pubsub.publish(Topic::Channel, merge_report::CHANNEL, payload.as_bytes());
-            let channel = [merge_report::CHANNEL, b":", Namespace::split(&report.note.key).1].concat();
-            self.pubsub.publish(Topic::Channel, &channel, payload.as_bytes());
-        }
     }
 }

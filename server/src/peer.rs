@@ -248,6 +248,7 @@ impl Peers {
             PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,
             PeerFrame::Busy(_) if !link.requests.capabilities().has(Capabilities::BUSY_NOTICES) => return,
             PeerFrame::Copied(_) if !link.requests.capabilities().has(Capabilities::DEFAULT_SLOT) => return,
+            PeerFrame::DeviceConflicts(_) if !link.requests.capabilities().has(Capabilities::DESCRIPTIONS) => return,
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_) | PeerFrame::Busy(_));

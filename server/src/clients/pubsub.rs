@@ -16,6 +16,9 @@ const BACKLOG_BYTES: usize = 32 * 1024 * 1024;
 /// The limit on queued messages, which bounds empty ones.
 const BACKLOG_MESSAGES: usize = BACKLOG_BYTES / size_of::<Delivery>();
 
+/// The channel that shows this node's merges to people. With `:key` it has those of one key.
+pub(crate) const LINES_CHANNEL: &[u8] = b"__merges__";
+
 /// A push message for a connection.
 #[derive(Clone, Debug)]
 pub struct Delivery {
@@ -29,6 +32,8 @@ pub struct Delivery {
 pub(super) enum Kind {
     /// A pub/sub message.
     Message { topic: Topic, pattern: Option<Bytes>, channel: Bytes, payload: Bytes },
+    /// A message that is one line of printable text. It is sent as a status, which redis-cli prints without escapes.
+    Line { channel: Bytes, line: String },
     /// Invalidates a cached key, or all keys.
     Invalidate(Option<Vec<Bytes>>),
     /// The client that was to receive invalidations has disconnected.
@@ -43,6 +48,7 @@ impl Delivery {
             Kind::Message { pattern, channel, payload, .. } => {
                 payload.len() + channel.len() + pattern.as_ref().map_or(0, Bytes::len)
             }
+            Kind::Line { channel, line } => channel.len() + line.len(),
             Kind::Invalidate(keys) => keys.iter().flatten().map(Bytes::len).sum(),
             Kind::RedirectionBroken(_) => 0,
             Kind::MonitorLine(line) => line.len(),
@@ -60,6 +66,9 @@ impl Delivery {
                 let label: &[u8] = if topic == Topic::Shard { b"smessage" } else { b"message" };
                 vec![Reply::copied(label), Reply::Bulk(channel), Reply::Bulk(payload)]
             }
+            Kind::Line { channel, line } => {
+                vec![Reply::copied(b"message"), Reply::Bulk(channel), Reply::Simple(line.into())]
+            }
             Kind::Invalidate(key) => vec![Reply::copied(b"invalidate"), invalidated_keys(key)],
             Kind::RedirectionBroken(to) => vec![Reply::copied(b"tracking-redir-broken"), Reply::Integer(to as i64)],
             Kind::MonitorLine(line) => return Reply::Simple(String::from_utf8_lossy(&line).into_owned().into()),
@@ -70,7 +79,7 @@ impl Delivery {
     /// Converts it for RESP2, where an invalidation is a message to the subscribers of `__redis__:invalidate`.
     pub(crate) fn into_resp2_reply(self, is_subscribed: impl FnOnce() -> bool) -> Option<Reply> {
         match self.kind {
-            Kind::Message { .. } | Kind::MonitorLine(_) => Some(self.into_reply()),
+            Kind::Message { .. } | Kind::Line { .. } | Kind::MonitorLine(_) => Some(self.into_reply()),
             Kind::Invalidate(ref key) => {
                 let items = [Reply::copied(b"message"), Reply::copied(CHANNEL), invalidated_keys(key.clone())];
                 self.queued_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
@@ -241,6 +250,30 @@ impl PubSub {
             });
             delivered.count()
         })
+    }
+
+    /// Returns the connections that would receive a message on the channel.
+    pub(crate) fn subscriber_ids(&self, channel: &[u8]) -> Vec<u64> {
+        self.with(|tables| tables.subscribers(Topic::Channel, channel).map(|(subscriber, _)| subscriber.id).collect())
+    }
+
+    /// Delivers a line to those subscribers that are among `readers`.
+    pub(crate) fn publish_line(&self, channel: &[u8], line: &str, readers: &[u64]) {
+        self.with(|tables| {
+            for (subscriber, pattern) in tables.subscribers(Topic::Channel, channel) {
+                if !readers.contains(&subscriber.id) {
+                    continue;
+                }
+                let channel = Bytes::copy_from_slice(channel);
+                // A pattern may be a program's, which expects a bulk string from every channel.
+                subscriber.send(match pattern.map(Bytes::copy_from_slice) {
+                    None => Kind::Line { channel, line: line.to_owned() },
+                    pattern => {
+                        Kind::Message { topic: Topic::Channel, pattern, channel, payload: line.to_owned().into() }
+                    }
+                });
+            }
+        });
     }
 }
 

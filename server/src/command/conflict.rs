@@ -26,11 +26,12 @@ pub(crate) const NO_SUCH_CONFLICT: &str =
 pub(super) struct Writer {
     pub(super) node: String,
     pub(super) at_ms: i64,
+    pub(super) dot: Dot,
 }
 
 impl Writer {
     pub(super) fn of(dot: &Dot, entry: &Entry, writers: &Writers) -> Self {
-        Self { node: writers.name(dot, entry), at_ms: entry.at.millis() as i64 }
+        Self { node: writers.name(dot, entry), at_ms: entry.at.millis() as i64, dot: *dot }
     }
 
     pub(super) fn of_sibling(sibling: &Sibling<'_, Actor>, cell: &Cell, writers: &Writers) -> Self {

@@ -187,8 +187,7 @@ fn adds_data(command: &Command, arguments: &Arguments<'_>, session: &Session) ->
 pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     debug_assert!(resolve(arguments).is_ok(), "a handler gets only known subcommands and valid arities");
     if arguments.len() == 2 && arguments.is(1, "HELP") && !command.subcommands.is_empty() {
-        let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
-        return Reply::array(lines).into();
+        return crate::command::spec::subcommands::help(command).into();
     }
     if command.has(Flags::BLOCKING) {
         let mut step = run_handler(command, arguments, session, node);

@@ -12,6 +12,7 @@ pub(super) mod faults;
 pub(super) mod layout;
 pub(super) mod loss;
 pub(crate) mod modes;
+pub(super) mod show;
 mod slot_buckets;
 pub(super) mod slots;
 pub(crate) mod snapshot;

@@ -84,27 +84,23 @@ const EVAL_RO: &[&str] = &["readonly", "noscript"];
 
 pub(super) static COMMANDS: &[Command] = &[
     on_keys("EVAL", -3, EVAL, KEYS, GROUP, "Runs a Lua script on its keys' coordinator.", eval)
+        .takes("script numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
     on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Runs a cached script.", evalsha)
+        .takes("sha1 numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
     on_keys("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a read-only Lua script.", eval)
+        .takes("script numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
     on_connection("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a cached script read-only.", evalsha)
+        .takes("sha1 numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    on_connection(
-        "SCRIPT",
-        -2,
-        &["noscript", ANYWHERE],
-        NO_KEYS,
-        GROUP,
-        "Manages the script cache: LOAD, EXISTS, FLUSH.",
-        script,
-    )
-    .subcommands(subcommands::SCRIPT),
+    on_connection("SCRIPT", -2, &["noscript", ANYWHERE], NO_KEYS, GROUP, "Manages the script cache.", script)
+        .subcommands(subcommands::SCRIPT),
 ];
 
 fn eval(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -8,6 +8,7 @@ pub(super) mod flags;
 pub(super) mod key_specs;
 pub(crate) mod registry;
 pub(crate) mod subcommands;
+pub(crate) mod syntax;
 
 use std::sync::Arc;
 
@@ -171,6 +172,8 @@ pub struct Command {
     pub(crate) family: Family,
     /// A one-line description, for `COMMAND DOCS`, `HELP` and the command reference.
     pub summary: &'static str,
+    /// Its arguments in one line, for the same three. `spec/syntax.rs` has the notation.
+    pub syntax: &'static str,
     flag_bits: Flags,
     /// Its number in the command statistics, which the registry assigns. Those of its subcommands follow.
     stats_index: u16,
@@ -185,6 +188,11 @@ pub struct Command {
 }
 
 impl Command {
+    /// Sets its line of syntax.
+    pub(super) const fn takes(self, syntax: &'static str) -> Self {
+        Self { syntax, ..self }
+    }
+
     /// Adds a property.
     pub(super) const fn with(self, flag: Flags) -> Self {
         Self { flag_bits: self.flag_bits.and(flag), ..self }
@@ -365,6 +373,7 @@ const fn row(
         group,
         family: Family::of(group),
         summary,
+        syntax: "",
         flag_bits: Flags::named(flags),
         stats_index: 0,
         subcommands: &[],

@@ -9,8 +9,8 @@ use crate::command::data::{
     streams, strings,
 };
 use crate::command::dot::{
-    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, slots, snapshot, status,
-    with,
+    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, show, slots, snapshot,
+    status, with,
 };
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
@@ -51,6 +51,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         snapshots::COMMANDS,
         sentinel::COMMANDS,
         causal::COMMANDS,
+        show::COMMANDS,
         export::COMMANDS,
         devices::COMMANDS,
         with::COMMANDS,

@@ -78,6 +78,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "Makes EXEC do nothing if any of these keys has changed by then.",
         watch,
     )
+    .takes("key ..")
     .access(KeyAccess::All(Access::NONE)),
     on_connection(
         "UNWATCH",

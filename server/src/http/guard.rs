@@ -1,6 +1,5 @@
 //! Authenticates HTTP requests as ACL users, and rejects cross-site browser requests.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -16,6 +15,7 @@ use super::problem::{Problem, problem};
 use super::{App, headers, sync};
 use crate::acl::LogContext;
 use crate::config::MAX_VALUE_BYTES;
+use crate::net::browser::{is_cross_site, is_forwarded};
 
 /// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -38,10 +38,7 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
     // `/health` needs no authentication.
     let login = login_of(&app, request.headers());
     let has_password = login.as_ref().is_some_and(|login| !login.user.definition().is_nopass());
-    if request.uri().path() != "/health"
-        && !has_password
-        && headers::is_forwarded(request.headers())
-        && app.node.is_local_only()
+    if request.uri().path() != "/health" && !has_password && is_forwarded(request.headers()) && app.node.is_local_only()
     {
         let why = "this node has no password, so it accepts no request that a proxy has forwarded: start it with --requirepass, or send devices to --sync-listen";
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
@@ -67,21 +64,6 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
-}
-
-/// Returns whether the request comes from a page of another site, according to the headers that browsers add. DNS
-/// rebinding makes a foreign page look same-origin, so without a password `Host` must be an IP address or `localhost`.
-fn is_cross_site(headers: &HeaderMap, needs_password: bool) -> bool {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(header::HOST).unwrap_or_default();
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let is_host_allowed = needs_password || is_address || name.eq_ignore_ascii_case("localhost") || name.is_empty();
-    let origin = text(header::ORIGIN).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
-    let from = headers.get("sec-fetch-site").and_then(|site| site.to_str().ok());
-    let is_navigation = headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
-    let is_foreign = matches!(from, Some("cross-site" | "same-site")) && !is_navigation;
-    !is_host_allowed || is_foreign || origin.is_some_and(|origin| origin != host)
 }
 
 /// Returns the user of valid Basic credentials. Without credentials, returns `default` if it needs no password.

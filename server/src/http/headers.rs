@@ -75,17 +75,3 @@ pub(super) fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterat
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
-
-/// Returns whether a proxy says that it has forwarded the request. Its client may be anywhere, whatever the header claims.
-pub(super) fn is_forwarded(headers: &HeaderMap) -> bool {
-    const NAMES: [&str; 7] = [
-        "forwarded",
-        "via",
-        "x-real-ip",
-        "x-client-ip",
-        "true-client-ip",
-        "cf-connecting-ip",
-        "x-envoy-external-address",
-    ];
-    headers.keys().map(HeaderName::as_str).any(|name| name.starts_with("x-forwarded") || NAMES.contains(&name))
-}

@@ -231,6 +231,11 @@ fn register_health(registry: &mut Registry, node: &Node) {
         ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),
         ("disk_full", "1 if the disk of this node has only its reserve left", node.disk.space.level().is_full.into()),
         ("conflict_keys", "Keys with conflicts in the whole cluster", node.conflict_keys() as usize),
+        (
+            "device_conflict_keys",
+            "Those of them that are documents of devices",
+            node.conflict_count().of_devices as usize,
+        ),
         ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
     ] {
         gauge(registry, name, help, value as u64);

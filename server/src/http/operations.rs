@@ -66,6 +66,12 @@ fn lags_in(entropy: &Value) -> Vec<metrics::Lack> {
     entropy.as_array().into_iter().flatten().map(lag).collect()
 }
 
+/// Returns whether a write with the node's default settings can succeed, whatever its key.
+fn takes_writes(node: &Node) -> bool {
+    let is_disk_full = node.disk.space.refuses_data.load(Ordering::Relaxed);
+    Readiness::of(node).is_ready && !is_disk_full && !node.is_busy() && !node.drain.has_begun()
+}
+
 /// Returns the data for the web page: members, partition owners and replication lag.
 pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> {
     app.commands.check(&argv(["INFO"]))?;
@@ -111,6 +117,8 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "devices": node.sync.devices.connected.load(Ordering::Relaxed),
         "heaviest_users": node.heaviest_users(),
         "health": summary["health"],
+        "takes_writes": takes_writes(node),
+        "has_majority": summary["partitions"]["without-majority"] == 0,
         "keys": summary["keys"],
         "conflict_keys": node.conflict_keys(),
         "replicas": view.members.replicas(),

@@ -26,11 +26,12 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::acl::tokens::Grant;
 use crate::error::Error;
-use crate::http::headers::{header_items, is_forwarded};
+use crate::http::headers::header_items;
 use crate::http::problem::{Problem, problem};
 use crate::http::sync::connection::{TRY_AGAIN_LATER, UNAUTHORIZED, refuse};
 use crate::http::sync::metered::Stream;
 use crate::http::{Accepted, App};
+use crate::net::browser::is_forwarded;
 use crate::node::Node;
 
 pub(super) const PATH: &str = "/sync";

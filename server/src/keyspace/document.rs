@@ -167,6 +167,13 @@ pub(crate) struct Document {
 }
 
 impl Document {
+    /// Decodes the document in some cells of a key.
+    pub(crate) fn of_cells(found: &Found) -> Result<Self, Failure> {
+        let mut document = Self::default();
+        document.load(found, |_| false)?;
+        Ok(document)
+    }
+
     pub(crate) fn exists(&self) -> bool {
         !self.lives.is_empty()
     }

@@ -15,6 +15,11 @@ pub const CHANNEL: &[u8] = b"__dot__:merges";
 /// with `"field"`, `"member"` or `"entry"` where one applies.
 #[must_use]
 pub fn describe(report: &MergeReport, view: &View) -> String {
+    describe_with_types(report, &[], view)
+}
+
+/// As [`describe`], with `"types"` if the key has several.
+pub(crate) fn describe_with_types(report: &MergeReport, types: &[CellKind], view: &View) -> String {
     let note = &report.note;
     let (database, key) = replica::Namespace::split(&note.key);
     let database = if database.index() > 0 { format!(",\"db\":{database}") } else { String::new() };
@@ -31,8 +36,12 @@ pub fn describe(report: &MergeReport, view: &View) -> String {
     // Writing into a string does not fail.
     let _ = write!(json, "{part},\"type\":\"{}\",\"node\":{me},\"from\":{from}", type_name(note.cell.kind));
     let _ = write!(json, ",\"in\":{},\"out\":{}", dots(&note.dots_in, view), dots(&note.dots_out, view));
-    let _ = write!(json, ",\"siblings\":[{},{}]}}", note.siblings_before, note.siblings_after);
-    json
+    let _ = write!(json, ",\"siblings\":[{},{}]", note.siblings_before, note.siblings_after);
+    if !types.is_empty() {
+        let names: Vec<String> = types.iter().map(|kind| quoted(type_name(*kind).as_bytes())).collect();
+        let _ = write!(json, ",\"types\":[{}]", names.join(","));
+    }
+    json + "}"
 }
 
 /// Returns the `TYPE` name of a key with cells of this kind.

@@ -7,11 +7,30 @@ use replica::{NodeId, PartitionId};
 
 use crate::node::Node;
 
+/// A number of keys with conflicts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Count {
+    pub(crate) keys: u64,
+    /// Those among them that are documents of devices. Their conflicts are for their users to resolve.
+    pub(crate) of_devices: u64,
+}
+
+impl std::iter::Sum for Count {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        let mut sum = Self::default();
+        for count in counts {
+            sum.keys = sum.keys.saturating_add(count.keys);
+            sum.of_devices = sum.of_devices.saturating_add(count.of_devices);
+        }
+        sum
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ConflictCounts {
     /// For each worker, its partitions that may have conflicts.
     candidates: Mutex<BTreeMap<usize, Vec<PartitionId>>>,
-    by_node: Mutex<BTreeMap<NodeId, u64>>,
+    by_node: Mutex<BTreeMap<NodeId, Count>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -27,18 +46,22 @@ impl ConflictCounts {
         lock(&self.candidates).values().flatten().copied().collect()
     }
 
-    pub(crate) fn set(&self, node: NodeId, keys: u64) {
-        lock(&self.by_node).insert(node, keys);
+    pub(crate) fn update(&self, node: NodeId, change: impl FnOnce(&mut Count)) {
+        change(lock(&self.by_node).entry(node).or_default());
     }
 
-    pub(crate) fn of(&self, node: NodeId) -> u64 {
-        lock(&self.by_node).get(&node).copied().unwrap_or(0)
+    pub(crate) fn of(&self, node: NodeId) -> Count {
+        lock(&self.by_node).get(&node).copied().unwrap_or_default()
     }
 }
 
 impl Node {
     /// Returns the number of keys with conflicts in all databases of the cluster, as last counted.
     pub(crate) fn conflict_keys(&self) -> u64 {
-        self.view().alive.iter().map(|node| self.conflicts.of(*node)).fold(0, u64::saturating_add)
+        self.conflict_count().keys
+    }
+
+    pub(crate) fn conflict_count(&self) -> Count {
+        self.view().alive.iter().map(|node| self.conflicts.of(*node)).sum()
     }
 }

@@ -12,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::clients::ConnectionPermit;
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::node::copies::CopyRequest;
 use crate::peer::CreditGuard;
 use crate::peer::transit::TransitDelay;
 use crate::storage::disk::Progress;
@@ -102,6 +103,8 @@ pub enum ToWorker {
     Feeds(Vec<Vec<u8>>),
     /// Another node has been busy for this many more milliseconds.
     PeerBusy(NodeId, u64),
+    /// Describe this node's copy of a key.
+    Describe(CopyRequest),
 }
 
 /// The messages of one frame from another node.

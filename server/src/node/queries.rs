@@ -1,12 +1,13 @@
 //! Shares scripts and cursors between nodes. Behind a load balancer, a client's next command may reach any of them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use replica::{Actor, ByteString, Capabilities, NodeId, SILENCE_MS};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::keyspace::description::OwnCopy;
 use crate::node::Node;
 use crate::peer::PeerFrame;
 use crate::peer::queries::{Query, QueryBody, QueryNews};
@@ -61,12 +62,15 @@ impl Drop for Answers {
 impl Node {
     /// Sends a query to every reachable peer that understands it.
     pub(crate) fn query_peers(self: &Arc<Self>, query: Query) -> Answers {
+        self.query(&(&self.peers.having(Capabilities::READ_BARRIERS) & &self.view().alive), query)
+    }
+
+    pub(super) fn query(self: &Arc<Self>, peers: &BTreeSet<NodeId>, query: Query) -> Answers {
         let id = self.peers.next_id();
         let (sender, received) = unbounded_channel();
         self.queries.lock().insert(id, sender);
-        let peers = &self.peers.having(Capabilities::READ_BARRIERS) & &self.view().alive;
         let frame = PeerFrame::Query(QueryNews(QueryBody::Ask(id, query)));
-        for peer in &peers {
+        for peer in peers {
             self.peers.send(*peer, &frame);
         }
         Answers {
@@ -80,6 +84,13 @@ impl Node {
 
     pub(crate) fn handle_query_news(&self, from: NodeId, news: QueryNews) {
         let reply = match news.0 {
+            QueryBody::Ask(id, Query::Copy(stored_name)) => {
+                let answer = move |copy: Option<OwnCopy>, node: &Node| {
+                    let encoded = copy.and_then(|copy| postcard::to_allocvec(&copy).ok()).map(ByteString);
+                    node.peers.send(from, &PeerFrame::Query(QueryNews(QueryBody::Answer(id, encoded))));
+                };
+                return self.describe_own_copy(stored_name.0, Box::new(answer));
+            }
             QueryBody::Ask(id, query) => QueryBody::Answer(id, self.answer_query(query)),
             QueryBody::Answer(id, value) => {
                 if let Some(sender) = self.queries.lock().get(&id) {
@@ -104,6 +115,7 @@ impl Node {
             Query::Script(name) => return self.scripts.named(&name.0).map(|source| source.to_vec().into()),
             Query::Cursor { cursor, key } => return self.cursors.name(cursor, &key.0).ok()?.map(ByteString),
             Query::LoadScript(source) => drop(self.scripts.keep(&source.0)),
+            Query::Copy(_) => unreachable!("a worker answers it"),
             Query::FlushScripts => self.scripts.clear(),
             Query::KeepCursor { cursor, key, name } => self.cursors.adopt(cursor, &key.0, name.map(|name| name.0)),
         }

@@ -80,6 +80,8 @@ pub enum PeerFrame {
     Busy(u64),
     /// How far the sender has got with the partitions that it copies. It needs `Capabilities::DEFAULT_SLOT`.
     Copied(CopiedBytes),
+    /// How many of the keys of [`PeerFrame::Conflicts`] are documents of devices. It needs `Capabilities::DESCRIPTIONS`.
+    DeviceConflicts(u64),
 }
 
 /// The most messages in one frame.

@@ -1,4 +1,4 @@
-//! The messages by which nodes share what a client has left at one of them: scripts and cursors.
+//! The messages by which nodes share what a client has left at one of them: scripts and cursors. They also ask for a key's copy.
 
 use replica::{ByteString, Incarnation};
 use serde::{Deserialize, Serialize};
@@ -34,4 +34,6 @@ pub(crate) enum Query {
         key: ByteString,
         name: Option<ByteString>,
     },
+    /// Asks for the description of the receiver's copy of the key with this stored name. It needs `Capabilities::DESCRIPTIONS`.
+    Copy(ByteString),
 }

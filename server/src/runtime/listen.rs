@@ -326,7 +326,8 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         }
         PeerFrame::Clock(news) => node.handle_clock_news(from, &news),
         PeerFrame::Interests(news) => node.handle_interest_news(from, news),
-        PeerFrame::Conflicts(keys) => node.conflicts.set(from, keys),
+        PeerFrame::Conflicts(keys) => node.conflicts.update(from, |count| count.keys = keys),
+        PeerFrame::DeviceConflicts(keys) => node.conflicts.update(from, |count| count.of_devices = keys),
         PeerFrame::Busy(busy_ms) => {
             let busy_ms = busy_ms.min(MAX_BUSY_NOTICE_MS);
             node.peers.allow_busy_time(from, busy_ms);

@@ -13,6 +13,7 @@ pub mod gather;
 mod ids;
 pub(crate) mod in_flight;
 mod jobs;
+mod own_copy;
 mod peers;
 mod settings;
 mod shorts;
@@ -269,6 +270,7 @@ impl Worker {
             self.deliver_briefs();
         }
         let mut actions = std::mem::take(&mut self.actions);
+        let mut merges = Vec::new();
         for action in actions.drain(..) {
             if let Action::Answer(id, _) = &action
                 && !self.writers.is_empty()
@@ -279,7 +281,7 @@ impl Worker {
                 Action::Write(_) => unreachable!("the core has a log"),
                 Action::Send(to, message) => self.send(to, message),
                 Action::Answer(id, answer) => self.answer(id, answer),
-                Action::Merged(report) => self.node.publish_merge(&report),
+                Action::Merged(report) => merges.push(report),
                 Action::Filled(partition, placement) => {
                     self.node.membership.partition_changes.note_bootstrapped(partition, placement)
                 }
@@ -305,6 +307,9 @@ impl Worker {
             }
         }
         self.actions = actions;
+        if !merges.is_empty() {
+            self.publish_merges(&merges);
+        }
     }
 
     /// Routes an answer. Those for local connections are delivered later, when the worker is not borrowed.

@@ -1,5 +1,6 @@
 //! `dotted conflicts`: sums up, prints and resolves the conflicts of many keys.
 
+mod members;
 mod output;
 mod read;
 mod resolve;
@@ -11,6 +12,7 @@ use clap::{Args, ValueEnum};
 use crate::command::conflict::policy::Policy;
 use crate::error::Error;
 use crate::tools::client::ServerOptions;
+use crate::tools::conflicts::members::{Members, check_names};
 use crate::tools::conflicts::output::Summary;
 use crate::tools::progress;
 use crate::tools::table::print;
@@ -61,7 +63,7 @@ impl ConflictsOptions {
             Some(Keep::Least) => Some(Policy::Least),
             Some(Keep::Greatest) => Some(Policy::Greatest),
             None if self.keep_node.is_empty() => None,
-            None => Some(Policy::Nodes(self.keep_node.clone())),
+            None => Some(Policy::Nodes(self.keep_node.iter().map(|name| name.trim().to_owned()).collect())),
         }
     }
 
@@ -81,6 +83,11 @@ impl ConflictsOptions {
 pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     client.enable_retries();
+    let members = Members::read(&mut client);
+    match &members {
+        Some(members) => members.warn_of_unreachable(),
+        None => eprintln!("warning: DOT.STATUS is refused, so it is not known whether all nodes are reachable"),
+    }
     let databases = read::databases(&mut client, options.server.node.database)?;
     let listed = read::list(&mut client, &databases, &options.matching)?;
     let policy = options.policy();
@@ -100,6 +107,9 @@ pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
     bar.finish_and_clear();
     options.report(&summary.table());
     let Some(policy) = policy else { return Ok(()) };
+    if let Policy::Nodes(names) = &policy {
+        check_names(names, members.as_ref(), &summary.nodes)?;
+    }
     options.report(&summary.plan());
     if !summary.has_work() {
         return Ok(());

@@ -1,5 +1,7 @@
 //! `dotted demo`: runs three durable nodes on this machine and prints how to use them.
 
+mod page;
+
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -28,7 +30,7 @@ pub struct DemoOptions {
     /// The data directory. Each node uses a subdirectory.
     #[arg(long, default_value = "dotted-demo", value_name = "DIR")]
     pub data: PathBuf,
-    /// The client port of node a; b and c use the next two. HTTP ports are 1000 higher, and peer ports 10000 higher.
+    /// The client port of node a; b and c use the next two. HTTP ports are 1000 higher, peer ports 10000, and the demo's page 20000.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_532))]
     pub port: u16,
     /// Put each node in a zone of its own, 60 ms of round trip from the others, and coordinate requests locally.
@@ -43,8 +45,10 @@ pub struct DemoOptions {
 pub fn run(options: &DemoOptions) -> Result<(), Error> {
     let mut nodes = (0..NAMES.len()).map(|index| start(options, index)).collect::<Result<Vec<_>, _>>()?;
     wait_until_ready(&mut nodes, options.port)?;
+    let page_port =
+        page::start(options.port).map_err(|why| Error::Demo(format!("its page cannot be served: {why}")))?;
     // The nodes keep running if standard output is closed.
-    print(format_args!("{}\n", banner(options)));
+    print(format_args!("{}\n", banner(options, page_port)));
     if matches!(env!("BUILD_OPT_LEVEL"), "0" | "1") {
         print("This build compiles quickly and runs several times slower. Use --release to measure speed.\n");
     }
@@ -120,7 +124,7 @@ fn info(port: u16) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn banner(options: &DemoOptions) -> String {
+fn banner(options: &DemoOptions, page_port: u16) -> String {
     let port = |index: u16| options.port + index;
     let describe = |name: &str, index: u16| {
         let zone = if options.regions { format!("   {:7}", ZONES[usize::from(index)]) } else { String::new() };
@@ -141,16 +145,16 @@ fn banner(options: &DemoOptions) -> String {
     } else {
         [
             (a, "DOT.FAULT CUT a", "cut node a off from b and c"),
-            (a, "DOT.WITH W 1 SET cart milk", "write on one side of the netsplit"),
-            (b, "DOT.WITH W 1 SET cart bread", "write on the other side"),
+            (a, "SET cart milk", "write on one side of the netsplit"),
+            (b, "SET cart bread", "write on the other side"),
             (b, "DOT.FAULT HEAL", "heal the netsplit"),
-            (c, "DOT.GET cart", "show both siblings and their causal context"),
-            (c, "SUBSCRIBE __dot__:merges", "watch merges as they happen"),
+            (c, "DOT.SHOW cart", "show both siblings"),
+            (c, "SUBSCRIBE __merges__", "watch merges as they happen"),
         ]
     };
-    let steps = steps.map(|(port, command, effect)| format!("  redis-cli -p {port} {command:37}{effect}"));
+    let steps = steps.map(|(port, command, effect)| format!("  redis-cli -p {port} {command:23}{effect}"));
     format!(
-        "Three nodes are up, with their data in {}:\n\n{}\n\nTry, in another terminal:\n\n{}\n\n\
+        "Three nodes are up, with their data in {}:\n\n{}\n\nPlay a netsplit at http://127.0.0.1:{page_port}/, or in another terminal:\n\n{}\n\n\
          Ctrl-C stops the nodes. Run the same command to restart them with their data.",
         options.data.display(),
         lines.join("\n"),

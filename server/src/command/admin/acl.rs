@@ -29,9 +29,10 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", "noscript"],
     NO_KEYS,
     "server",
-    "Manages this node's users and their permissions: SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, GENPASS, LOG, DRYRUN, SAVE, LOAD.",
+    "Manages this node's users and their permissions.",
     acl,
-).subcommands(subcommands::ACL)];
+)
+.subcommands(subcommands::ACL)];
 
 fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.keyword(1);
@@ -93,7 +94,7 @@ fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) 
 }
 
 /// Closes connections. The caller's own closes after its reply.
-fn disconnect<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, session: &mut Session) {
+pub(super) fn disconnect<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, session: &mut Session) {
     for client in clients {
         if client.id == session.id {
             session.closing = true;

@@ -33,7 +33,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         NO_KEYS,
         GROUP,
-        "Describes the nodes and the slots that they coordinate: SLOTS, SHARDS, NODES, INFO, MYID, KEYSLOT.",
+        "Describes the nodes and the slots that they coordinate.",
         cluster,
     )
     .with(Flags::DESCRIBES_NODE)

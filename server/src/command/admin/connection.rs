@@ -32,9 +32,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns PONG, or the given message.",
         ping,
-    ),
-    on_connection("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Returns the given message.", echo),
-    on_connection("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Authenticates the client.", auth),
+    )
+    .takes("[message]"),
+    on_connection("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Returns the given message.", echo).takes("message"),
+    on_connection("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Authenticates the client.", auth)
+        .takes("[username] password"),
     on_connection(
         "HELLO",
         -1,
@@ -43,20 +45,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Selects RESP2 or RESP3 and describes the server.",
         hello,
-    ),
-    on_keys("SELECT", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Selects a database, 0 to 15.", select),
+    )
+    .takes("[protocol [AUTH username password] [SETNAME name]]"),
+    on_keys("SELECT", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Selects a database, 0 to 15.", select).takes("database"),
     on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Closes the connection.", quit),
     on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Restores the connection's initial state.", reset),
-    on_connection(
-        "CLIENT",
-        -2,
-        &["noscript"],
-        NO_KEYS,
-        GROUP,
-        "Manages connections: ID, INFO, LIST, KILL, SETNAME, GETNAME, SETINFO, TRACKING and more.",
-        client,
-    )
-    .subcommands(subcommands::CLIENT),
+    on_connection("CLIENT", -2, &["noscript"], NO_KEYS, GROUP, "Manages connections.", client)
+        .subcommands(subcommands::CLIENT),
 ];
 
 fn ping(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
@@ -252,15 +247,15 @@ fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply
     ClientType::parse(&name).ok_or_else(|| Reply::error(format!("ERR Unknown client type '{name}'")))
 }
 
-/// `KILL address`, or `KILL [ID n] [TYPE t] [ADDR a] [LADDR a] [USER u] [SKIPME yes | no]`, which returns the number of
-/// clients closed.
-fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<Reply, Reply> {
+/// `KILL address`, or `KILL` with filters, which returns the number of clients closed.
+fn kill(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Result<Reply, Reply> {
     let is_old_syntax = arguments.len() == 3;
     let mut id = None;
     let mut kind = None;
     let mut address = is_old_syntax.then(|| arguments.text(2));
     let mut local = None;
     let mut user = None;
+    let mut max_age_s = None;
     let mut skips_me = !is_old_syntax;
     let first_option = if is_old_syntax { 3 } else { 2 };
     for at in (first_option..arguments.len()).step_by(2) {
@@ -277,6 +272,11 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<Rep
                 let name = arguments.text(at + 1);
                 user = Some(node.acl.user(&name).ok_or_else(|| Reply::error(format!("ERR No such user '{name}'")))?);
             }
+            "MAXAGE" => match parse_integer(arguments.get(at + 1)) {
+                Some(seconds @ 1..) => max_age_s = Some(seconds.unsigned_abs()),
+                Some(_) => return Err(Reply::error("ERR maxage should be greater than 0")),
+                None => return Err(Reply::error("ERR maxage is not an integer or out of range")),
+            },
             "SKIPME" if arguments.is(at + 1, "YES") => skips_me = true,
             "SKIPME" if arguments.is(at + 1, "NO") => skips_me = false,
             _ => return Err(Reply::syntax_error()),
@@ -289,11 +289,14 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<Rep
             && address.as_ref().is_none_or(|address| client.address == *address)
             && local.as_ref().is_none_or(|local| client.local_address == *local)
             && user.as_ref().is_none_or(|user| client.belongs_to(user.name()))
+            && max_age_s.is_none_or(|seconds| client.age().as_secs() >= seconds)
             && !(skips_me && client.id == session.id)
     });
-    let count = matching.map(|client| client.kill.notify_one()).count();
+    let matching: Vec<_> = matching.collect();
+    let count = matching.len();
+    super::acl::disconnect(matching.into_iter(), session);
     // HTTP requests are in no list of clients, and have only a user.
-    if let (Some(user), None, None, None, None) = (&user, id, kind, &address, &local) {
+    if let (Some(user), None, None, None, None, None) = (&user, id, kind, &address, &local, max_age_s) {
         user.log_out();
     }
     match (is_old_syntax, count) {

@@ -34,6 +34,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "Returns this node's state and statistics as text.",
     info,
 )
+.takes("[section ..]")
 .with(Flags::DESCRIBES_NODE)
 .categories(&["dangerous", "slow"])];
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::clients::pubsub::Topic;
+use crate::clients::pubsub::{LINES_CHANNEL, Topic};
 use crate::command::limits::{check_name, check_pattern};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
@@ -30,10 +30,12 @@ const fn unsubscribing(name: &'static str, keys: KeySpec, summary: &'static str,
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    subscribing("SUBSCRIBE", NO_KEYS, "Subscribes to channels; __dot__:merges reports this node's merges.", subscribe),
-    subscribing("PSUBSCRIBE", NO_KEYS, "Subscribes to channel patterns, such as __dot__:merges:user:*.", psubscribe),
-    unsubscribing("UNSUBSCRIBE", NO_KEYS, "Unsubscribes from channels.", unsubscribe),
-    unsubscribing("PUNSUBSCRIBE", NO_KEYS, "Unsubscribes from channel patterns.", punsubscribe),
+    subscribing("SUBSCRIBE", NO_KEYS, "Subscribes to channels; __merges__ shows this node's merges.", subscribe)
+        .takes("channel .."),
+    subscribing("PSUBSCRIBE", NO_KEYS, "Subscribes to channel patterns, such as __dot__:merges:user:*.", psubscribe)
+        .takes("pattern .."),
+    unsubscribing("UNSUBSCRIBE", NO_KEYS, "Unsubscribes from channels.", unsubscribe).takes("[channel ..]"),
+    unsubscribing("PUNSUBSCRIBE", NO_KEYS, "Unsubscribes from channel patterns.", punsubscribe).takes("[pattern ..]"),
     on_connection(
         "PUBLISH",
         3,
@@ -43,14 +45,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Sends a message to a channel's subscribers on all nodes, and returns their number.",
         publish,
     )
+    .takes("channel message")
     .with(Flags::PUBLISHES),
     subscribing(
         "SSUBSCRIBE",
         ALL_KEYS,
         "Subscribes to shard channels, whose messages reach all nodes like any others.",
         ssubscribe,
-    ),
-    unsubscribing("SUNSUBSCRIBE", ALL_KEYS, "Unsubscribes from shard channels.", sunsubscribe),
+    )
+    .takes("channel .."),
+    unsubscribing("SUNSUBSCRIBE", ALL_KEYS, "Unsubscribes from shard channels.", sunsubscribe).takes("[channel ..]"),
     on_connection(
         "SPUBLISH",
         3,
@@ -60,18 +64,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Sends a message to a shard channel's subscribers on all nodes, and returns their number.",
         spublish,
     )
+    .takes("channel message")
     .with(Flags::PUBLISHES),
-    on_connection(
-        "PUBSUB",
-        -2,
-        &["pubsub"],
-        NO_KEYS,
-        "pubsub",
-        "Describes the cluster's subscriptions: CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB.",
-        pubsub,
-    )
-    .with(Flags::DESCRIBES_NODE)
-    .subcommands(subcommands::PUBSUB),
+    on_connection("PUBSUB", -2, &["pubsub"], NO_KEYS, "pubsub", "Describes the cluster's subscriptions.", pubsub)
+        .with(Flags::DESCRIBES_NODE)
+        .subcommands(subcommands::PUBSUB),
 ];
 
 fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
@@ -189,7 +186,8 @@ fn spublish(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 
 fn publish_to(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>, topic: Topic) -> Step {
     let (channel, payload) = (arguments.get(1), arguments.get(2));
-    if channel.starts_with(merge_report::CHANNEL) {
+    let is_of_lines = matches!(channel.strip_prefix(LINES_CHANNEL), Some([] | [b':', ..]));
+    if channel.starts_with(merge_report::CHANNEL) || is_of_lines {
         return Reply::error("ERR this channel is reserved for the nodes' merge reports: publish to another channel")
             .into();
     }

@@ -6,7 +6,7 @@ use crate::command::spec::categories::{self, find_qualified};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{all, find};
 use crate::command::spec::subcommands::{self, Subcommand};
-use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, key_specs, on_connection};
+use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, key_specs, on_connection, syntax};
 use crate::glob;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -15,18 +15,11 @@ use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::resp::Reply;
 
-pub(crate) static COMMANDS: &[Command] = &[on_connection(
-    "COMMAND",
-    -1,
-    &["loading", "stale"],
-    NO_KEYS,
-    "server",
-    "Describes the commands: COUNT, LIST, INFO, DOCS, GETKEYS, GETKEYSANDFLAGS.",
-    command,
-)
-.with(Flags::DESCRIBES_NODE)
-.categories(&["connection", "slow"])
-.subcommands(subcommands::COMMAND)];
+pub(crate) static COMMANDS: &[Command] =
+    &[on_connection("COMMAND", -1, &["loading", "stale"], NO_KEYS, "server", "Describes the commands.", command)
+        .with(Flags::DESCRIBES_NODE)
+        .categories(&["connection", "slow"])
+        .subcommands(subcommands::COMMAND)];
 
 fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let named = || arguments.skip(2).map(find_qualified);
@@ -117,8 +110,12 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
 }
 
 fn documentation(command: &Command, sub: Option<&Subcommand>) -> (Reply, Reply) {
-    let pairs = [("summary", command.summary), ("since", "0.1.0"), ("group", command.group)];
+    let (summary, syntax) = sub.map_or((command.summary, command.syntax), |sub| (sub.summary, sub.syntax));
+    let pairs = [("summary", summary), ("since", "0.1.0"), ("group", command.group)];
     let mut pairs = Vec::from(pairs.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))));
+    // redis-cli 8 prints "(null)" for a command without this field, so an empty one is sent too.
+    let arguments = syntax::parse(syntax).iter().map(syntax::Argument::to_reply).collect();
+    pairs.push((Reply::bulk("arguments"), Reply::Array(arguments)));
     if sub.is_none() && !command.subcommands.is_empty() {
         let children = command.subcommands.iter().map(|sub| documentation(command, Some(sub)));
         pairs.push((Reply::copied(b"subcommands"), Reply::Map(children.collect())));

@@ -20,7 +20,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["noscript"],
     NO_KEYS,
     "connection",
-    "Answers as a Redis Sentinel whose master is this node: GET-MASTER-ADDR-BY-NAME, MASTERS, MASTER, SENTINELS and more.",
+    "Answers as a Redis Sentinel whose master is this node.",
     sentinel,
 )
 .subcommands(subcommands::SENTINEL)];

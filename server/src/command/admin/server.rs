@@ -33,37 +33,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Does nothing: the storage engine compacts automatically.",
         bgrewriteaof,
     ),
-    on_connection(
-        "SLOWLOG",
-        -2,
-        &["admin"],
-        NO_KEYS,
-        GROUP,
-        "Reads or clears the log of slow commands: GET, LEN, RESET.",
-        slowlog,
-    )
-    .subcommands(subcommands::SLOWLOG),
-    on_connection(
-        "LATENCY",
-        -2,
-        &["admin"],
-        NO_KEYS,
-        GROUP,
-        "Returns latencies by command group: HISTOGRAM [group ..]. LATEST and HISTORY are always empty.",
-        latency,
-    )
-    .subcommands(subcommands::LATENCY),
-    on_connection(
-        "MODULE",
-        -2,
-        &["admin", "noscript"],
-        NO_KEYS,
-        GROUP,
-        "Returns an empty LIST: modules are not supported.",
-        module,
-    )
-    .subcommands(subcommands::MODULE),
-    on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Shuts this node down.", shutdown),
+    on_connection("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "Reads or clears the log of slow commands.", slowlog)
+        .subcommands(subcommands::SLOWLOG),
+    on_connection("LATENCY", -2, &["admin"], NO_KEYS, GROUP, "Returns latencies by command group.", latency)
+        .subcommands(subcommands::LATENCY),
+    on_connection("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "Lists no modules.", module)
+        .subcommands(subcommands::MODULE),
+    on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Shuts this node down.", shutdown)
+        .takes("[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"),
 ];
 
 fn time(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {

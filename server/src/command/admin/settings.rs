@@ -31,7 +31,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", "noscript"],
     NO_KEYS,
     "server",
-    "Reads and changes this node's settings: GET pattern ..; SET name value ..; RESETSTAT; REWRITE.",
+    "Reads and changes this node's settings.",
     config,
 )
 .subcommands(subcommands::CONFIG)];

@@ -28,7 +28,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     .with(Flags::DESCRIBES_NODE)
     .categories(&["admin", "dangerous", "fast"]),
     on_connection("SAVE", 1, FLAGS, NO_KEYS, GROUP, "Writes the keys of the cluster to this node's RDB file.", save),
-    on_connection("BGSAVE", -1, FLAGS, NO_KEYS, GROUP, "Does what SAVE does, in the background.", bgsave),
+    on_connection("BGSAVE", -1, FLAGS, NO_KEYS, GROUP, "Does what SAVE does, in the background.", bgsave)
+        .takes("[SCHEDULE]"),
 ];
 
 /// Returns the number of write commands since the statistics were reset.

@@ -25,6 +25,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Waits until a number of other owners hold this connection's last write, and returns how many do.",
         wait,
     )
+    .takes("numreplicas ms")
     .categories(&["connection", "slow"]),
     on_connection(
         "WAITAOF",
@@ -35,6 +36,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Waits until one owner and a number of others have the last write on disk, and returns both counts.",
         wait_for_disk,
     )
+    .takes("numlocal numreplicas ms")
     .categories(&["connection", "slow"]),
 ];
 

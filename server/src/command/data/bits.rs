@@ -27,19 +27,19 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "bitmap";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Sets or clears one bit.", setbit)
+    on_coordinator("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Sets or clears one bit.", setbit).takes("key offset bit")
         .with(Flags::READS_STRING)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("setbit")),
-    on_keys("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
-    on_keys("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
-    on_keys("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
-    storing("BITOP", -4, KeySpec::Fixed(2, -1, 1), GROUP, "Combines strings bit by bit and stores the result.", bitop),
-    on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers at bit offsets.", bitfield)
+    on_keys("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit).takes("key offset"),
+    on_keys("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount).takes("key [start end [BYTE | BIT]]"),
+    on_keys("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos).takes("key bit [start [end [BYTE | BIT]]]"),
+    storing("BITOP", -4, KeySpec::Fixed(2, -1, 1), GROUP, "Combines strings bit by bit and stores the result.", bitop).takes("(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destination key .."),
+    on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers at bit offsets.", bitfield).takes("key [GET encoding offset | SET encoding offset value | INCRBY encoding offset amount | OVERFLOW (WRAP | SAT | FAIL)] ..")
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
         .notifies(Events::IfWritten("setbit")),
-    on_keys("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers at bit offsets.", bitfield_ro),
+    on_keys("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers at bit offsets.", bitfield_ro).takes("key [GET encoding offset] .."),
 ];
 
 /// The maximum number of distinct source keys of `BITOP`.
@@ -60,6 +60,18 @@ fn offset(arguments: &Arguments<'_>, at: usize, below: u64) -> Result<usize, Ref
     usize::try_from(offset).map_err(|_| invalid().into())
 }
 
+/// Refuses a write that would end after this many bits, if that is beyond the limit of a value.
+fn check_end(end_bits: u64, node: &Node) -> Result<(), Reply> {
+    if end_bits <= max_bits(node) {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR bit offset is not an integer or out of range: a value has at most {} bytes (max-value-bytes), so the last offset is {}",
+        node.config.max_value_bytes.get(),
+        max_bits(node) - 1
+    )))
+}
+
 fn bit(value: &[u8], at: usize) -> bool {
     value.get(at / 8).is_some_and(|byte| byte >> (7 - at % 8) & 1 == 1)
 }
@@ -78,7 +90,8 @@ fn set_bit(value: &mut [u8], at: usize, to: bool) {
 }
 
 fn setbit(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let at = offset(arguments, 2, max_bits(node))?;
+    let at = offset(arguments, 2, max_bits(node).max(REDIS_MAX_BITS))?;
+    check_end(at as u64 + 1, node)?;
     let to = match arguments.get(3) {
         b"0" => false,
         b"1" => true,
@@ -339,8 +352,8 @@ impl Field {
         let (text, unit) = text.strip_prefix('#').map_or((text, 1), |text| (text, u64::from(width)));
         let start = parse_integer(text.as_bytes()).and_then(|place| u64::try_from(place).ok());
         let start = start.and_then(|place| place.checked_mul(unit));
-        let start =
-            start.filter(|place| place.saturating_add(u64::from(width)) <= max_bits(node)).ok_or_else(invalid)?;
+        let start = start.filter(|place| *place < max_bits(node).max(REDIS_MAX_BITS)).ok_or_else(invalid)?;
+        check_end(start + u64::from(width), node)?;
         usize::try_from(start).map_err(|_| invalid().into())
     }
 

@@ -46,15 +46,19 @@ const fn renaming(name: &'static str, summary: &'static str, run: OnKeys) -> Com
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    renaming("RENAME", "Renames a key; in a cluster, atomic within a slot.", rename),
-    renaming("RENAMENX", "Renames a key if the new name is free.", renamenx).categories(&["keyspace", "write", "fast"]),
+    renaming("RENAME", "Renames a key; in a cluster, atomic within a slot.", rename).takes("key new-key"),
+    renaming("RENAMENX", "Renames a key if the new name is free.", renamenx)
+        .takes("key new-key")
+        .categories(&["keyspace", "write", "fast"]),
     on_keys("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; in a cluster, atomic within a slot.", copy)
+        .takes("source destination [DB database] [REPLACE]")
         .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
         .notifies(Events::Own),
     on_keys("MOVE", 3, REMOVE_FAST, ONE_KEY, GROUP, "Moves a key to another database that lacks it.", move_key)
+        .takes("key database")
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Own),
-    on_keys("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump),
+    on_keys("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump).takes("key"),
     on_coordinator(
         "RESTORE",
         -4,
@@ -64,21 +68,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Creates a key from the output of DUMP, of Dotted or of Redis.",
         restore,
     )
+    .takes("key ttl-ms payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]")
     .categories(&["keyspace", "write", "dangerous", "slow"])
     .notifies(Events::Custom(events::restore)),
-    on_keys(
-        "OBJECT",
-        -2,
-        READ,
-        SECOND,
-        GROUP,
-        "Returns Redis-style details of a key: ENCODING, REFCOUNT, IDLETIME, FREQ.",
-        object,
-    )
-    .with(Flags::NO_TOUCH)
-    .access(KeyAccess::All(Access::NONE))
-    .subcommands(subcommands::OBJECT),
-    on_keys("MEMORY", -2, READ, SECOND, "server", "Estimates a key's size in bytes: USAGE key.", memory)
+    on_keys("OBJECT", -2, READ, SECOND, GROUP, "Returns Redis-style details of a key.", object)
+        .with(Flags::NO_TOUCH)
+        .access(KeyAccess::All(Access::NONE))
+        .subcommands(subcommands::OBJECT),
+    on_keys("MEMORY", -2, READ, SECOND, "server", "Describes the memory of a key or of this node.", memory)
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE))
         .subcommands(subcommands::MEMORY),

@@ -32,17 +32,20 @@ const fn reading(name: &'static str, summary: &'static str, run: OnKeys) -> Comm
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    setting("EXPIRE", "Sets a key's TTL in seconds.", expire),
-    setting("PEXPIRE", "Sets a key's TTL in milliseconds.", pexpire),
-    setting("EXPIREAT", "Expires a key at a Unix time in seconds.", expireat),
-    setting("PEXPIREAT", "Expires a key at a Unix time in milliseconds.", pexpireat),
+    setting("EXPIRE", "Sets a key's TTL in seconds.", expire).takes("key seconds [NX | XX | GT | LT]"),
+    setting("PEXPIRE", "Sets a key's TTL in milliseconds.", pexpire).takes("key ms [NX | XX | GT | LT]"),
+    setting("EXPIREAT", "Expires a key at a Unix time in seconds.", expireat)
+        .takes("key unix-seconds [NX | XX | GT | LT]"),
+    setting("PEXPIREAT", "Expires a key at a Unix time in milliseconds.", pexpireat)
+        .takes("key unix-ms [NX | XX | GT | LT]"),
     on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Removes a key's TTL.", persist)
+        .takes("key")
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("persist")),
-    reading("TTL", "Returns a key's TTL in seconds.", ttl),
-    reading("PTTL", "Returns a key's TTL in milliseconds.", pttl),
-    reading("EXPIRETIME", "Returns the expiry time in Unix seconds.", expiretime),
-    reading("PEXPIRETIME", "Returns the expiry time in Unix milliseconds.", pexpiretime),
+    reading("TTL", "Returns a key's TTL in seconds.", ttl).takes("key"),
+    reading("PTTL", "Returns a key's TTL in milliseconds.", pttl).takes("key"),
+    reading("EXPIRETIME", "Returns the expiry time in Unix seconds.", expiretime).takes("key"),
+    reading("PEXPIRETIME", "Returns the expiry time in Unix milliseconds.", pexpiretime).takes("key"),
 ];
 
 /// The unit and origin of an expiry time that a client gives.

@@ -33,17 +33,17 @@ const fn read(name: &'static str, summary: &'static str) -> Command {
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    write("HEXPIRE", -6, "Sets the TTL of fields in seconds.", hexpire).with(Flags::SETS_TTL),
-    write("HPEXPIRE", -6, "Sets the TTL of fields in milliseconds.", hexpire).with(Flags::SETS_TTL),
-    write("HEXPIREAT", -6, "Expires fields at a Unix time in seconds.", hexpire).with(Flags::SETS_TTL),
-    write("HPEXPIREAT", -6, "Expires fields at a Unix time in milliseconds.", hexpire).with(Flags::SETS_TTL),
-    write("HPERSIST", -5, "Removes the TTL of fields.", hpersist).with(Flags::IDEMPOTENT),
-    read("HTTL", "Returns the TTL of fields in seconds."),
-    read("HPTTL", "Returns the TTL of fields in milliseconds."),
-    read("HEXPIRETIME", "Returns the expiry time of fields in Unix seconds."),
-    read("HPEXPIRETIME", "Returns the expiry time of fields in Unix milliseconds."),
-    write("HGETEX", -5, "Returns fields, and changes their TTL.", hgetex).access(KeyAccess::All(Access::BOTH)),
-    write("HGETDEL", -5, "Returns fields, and removes them.", hgetdel).access(KeyAccess::All(Access::BOTH)),
+    write("HEXPIRE", -6, "Sets the TTL of fields in seconds.", hexpire).takes("key seconds [NX | XX | GT | LT] FIELDS numfields field ..").with(Flags::SETS_TTL),
+    write("HPEXPIRE", -6, "Sets the TTL of fields in milliseconds.", hexpire).takes("key ms [NX | XX | GT | LT] FIELDS numfields field ..").with(Flags::SETS_TTL),
+    write("HEXPIREAT", -6, "Expires fields at a Unix time in seconds.", hexpire).takes("key unix-seconds [NX | XX | GT | LT] FIELDS numfields field ..").with(Flags::SETS_TTL),
+    write("HPEXPIREAT", -6, "Expires fields at a Unix time in milliseconds.", hexpire).takes("key unix-ms [NX | XX | GT | LT] FIELDS numfields field ..").with(Flags::SETS_TTL),
+    write("HPERSIST", -5, "Removes the TTL of fields.", hpersist).takes("key FIELDS numfields field ..").with(Flags::IDEMPOTENT),
+    read("HTTL", "Returns the TTL of fields in seconds.").takes("key FIELDS numfields field .."),
+    read("HPTTL", "Returns the TTL of fields in milliseconds.").takes("key FIELDS numfields field .."),
+    read("HEXPIRETIME", "Returns the expiry time of fields in Unix seconds.").takes("key FIELDS numfields field .."),
+    read("HPEXPIRETIME", "Returns the expiry time of fields in Unix milliseconds.").takes("key FIELDS numfields field .."),
+    write("HGETEX", -5, "Returns fields, and changes their TTL.", hgetex).takes("key [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | PERSIST] FIELDS numfields field ..").access(KeyAccess::All(Access::BOTH)),
+    write("HGETDEL", -5, "Returns fields, and removes them.", hgetdel).takes("key FIELDS numfields field ..").access(KeyAccess::All(Access::BOTH)),
     on_coordinator(
         "HSETEX",
         -6,
@@ -52,7 +52,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Sets fields with a TTL; FNX or FXX applies to all.",
         hsetex,
-    )
+    ).takes("key [FNX | FXX] [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | KEEPTTL] FIELDS numfields (field value) ..")
     .notifies(Events::Own),
 ];
 

@@ -40,22 +40,22 @@ const fn radius_row(name: &'static str, arity: i64, summary: &'static str, run: 
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_keys("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add)
+    on_keys("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add).takes("key [NX | XX] [CH] (longitude latitude member) ..")
         .notifies(Events::Custom(events::zadd)),
-    on_keys("GEOPOS", -2, READ, ONE_KEY, GROUP, "Returns the coordinates of members.", positions),
-    on_keys("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
-    on_keys("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
-    on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search),
-    storing("GEOSEARCHSTORE", -8, TWO_KEYS, GROUP, "Stores the members within a circle or box.", search_and_store),
-    radius_row("GEORADIUS", -6, "Returns or stores the members within a circle.", radius)
+    on_keys("GEOPOS", -2, READ, ONE_KEY, GROUP, "Returns the coordinates of members.", positions).takes("key [member ..]"),
+    on_keys("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance).takes("key member other-member [M | KM | FT | MI]"),
+    on_keys("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes).takes("key [member ..]"),
+    on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search).takes("key (FROMMEMBER member | FROMLONLAT longitude latitude) (BYRADIUS radius | BYBOX width height) (M | KM | FT | MI) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"),
+    storing("GEOSEARCHSTORE", -8, TWO_KEYS, GROUP, "Stores the members within a circle or box.", search_and_store).takes("destination source (FROMMEMBER member | FROMLONLAT longitude latitude) (BYRADIUS radius | BYBOX width height) (M | KM | FT | MI) [ASC | DESC] [COUNT count [ANY]] [STOREDIST]"),
+    radius_row("GEORADIUS", -6, "Returns or stores the members within a circle.", radius).takes("key longitude latitude radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE destination | STOREDIST destination]")
         .destination(access::stored_by_radius::<6>),
-    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_ro),
+    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_ro).takes("key longitude latitude radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]"),
     radius_row(
         "GEORADIUSBYMEMBER",
         -5,
         "Returns or stores the members within a circle around a member.",
         radius_of_member,
-    )
+    ).takes("key member radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE destination | STOREDIST destination]")
     .destination(access::stored_by_radius::<5>),
     on_connection(
         "GEORADIUSBYMEMBER_RO",
@@ -65,7 +65,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns the members within a circle around a member.",
         radius_of_member_ro,
-    ),
+    ).takes("key member radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]"),
 ];
 
 fn parse_location(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {

@@ -33,30 +33,39 @@ const GROUP: &str = "hash";
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_keys("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields, and returns how many are new.", hset)
+        .takes("key (field value) ..")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
     on_keys("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields.", hmset)
+        .takes("key (field value) ..")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
     on_coordinator("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Sets a field that the coordinator lacks.", hsetnx)
+        .takes("key field value")
         .notifies(Events::IfPositive("hset")),
-    on_keys("HGET", 3, READ_FAST, ONE_KEY, GROUP, "Returns the value of a field.", hget),
-    on_keys("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "Returns the values of several fields.", hmget),
+    on_keys("HGET", 3, READ_FAST, ONE_KEY, GROUP, "Returns the value of a field.", hget).takes("key field"),
+    on_keys("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "Returns the values of several fields.", hmget)
+        .takes("key field .."),
     on_keys("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes fields; a concurrent write survives.", hdel)
+        .takes("key field ..")
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("hdel")),
-    on_keys("HGETALL", 2, READ, ONE_KEY, GROUP, "Returns all fields and values.", hgetall),
-    on_keys("HKEYS", 2, READ, ONE_KEY, GROUP, "Returns all field names.", hkeys),
-    on_keys("HVALS", 2, READ, ONE_KEY, GROUP, "Returns all values.", hvals),
+    on_keys("HGETALL", 2, READ, ONE_KEY, GROUP, "Returns all fields and values.", hgetall).takes("key"),
+    on_keys("HKEYS", 2, READ, ONE_KEY, GROUP, "Returns all field names.", hkeys).takes("key"),
+    on_keys("HVALS", 2, READ, ONE_KEY, GROUP, "Returns all values.", hvals).takes("key"),
     on_keys("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of fields.", hlen)
+        .takes("key")
         .access(KeyAccess::All(Access::NONE)),
     on_keys("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a field exists.", hexists)
+        .takes("key field")
         .access(KeyAccess::All(Access::NONE)),
     on_keys("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "Returns the length of a field's value.", hstrlen)
+        .takes("key field")
         .access(KeyAccess::All(Access::NONE)),
     on_keys("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
+        .takes("key field amount")
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("hincrby")),
@@ -69,11 +78,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Adds a float to a field; concurrent increments add up.",
         hincrbyfloat,
     )
+    .takes("key field amount")
     .with(Flags::BLIND_WRITE)
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("hincrbyfloat")),
-    read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Returns random fields.", hrandfield),
-    on_keys("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan),
+    read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Returns random fields.", hrandfield)
+        .takes("key [count [WITHVALUES]]"),
+    on_keys("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan)
+        .takes("key cursor [MATCH pattern] [COUNT count] [NOVALUES]"),
 ];
 
 fn hset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

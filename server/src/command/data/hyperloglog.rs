@@ -41,6 +41,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Adds elements to a HyperLogLog; concurrent additions all count.",
         pfadd,
     )
+    .takes("key [element ..]")
     .with(Flags::IDEMPOTENT)
     .with(Flags::BLIND_WRITE)
     .notifies(Events::IfPositive("pfadd")),
@@ -52,8 +53,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Estimates the number of distinct elements in the union of the keys.",
         pfcount,
-    ),
+    )
+    .takes("key .."),
     on_connection("PFMERGE", -2, WRITE_IN_TURN, ALL_KEYS, GROUP, "Merges HyperLogLogs into the first key.", pfmerge)
+        .takes("destination [source ..]")
         .with(Flags::STORES)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
     on_coordinator(
@@ -65,6 +68,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Merges registers into a key, for PFMERGE.",
         join,
     )
+    .takes("key registers")
     .with(Flags::NOTIFIES_MISS)
     .notifies(Events::Always("pfadd")),
 ];

@@ -65,24 +65,34 @@ const fn flushing(name: &'static str, summary: &'static str, run: OnConnection) 
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_keys("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
+        .takes("key ..")
         .with(Flags::IDEMPOTENT),
-    on_keys("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del).with(Flags::IDEMPOTENT),
+    on_keys("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del)
+        .takes("key ..")
+        .with(Flags::IDEMPOTENT),
     on_keys("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
+        .takes("key ..")
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
     on_keys("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Marks keys as used, and returns how many exist.", exists)
+        .takes("key ..")
         .access(KeyAccess::All(Access::NONE)),
     on_keys("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "Returns the type of a key.", kind)
+        .takes("key")
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Returns a page of keys; any node takes the cursor.", scan),
+    on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Returns a page of keys; any node takes the cursor.", scan)
+        .takes("cursor [MATCH pattern] [COUNT count] [TYPE type]"),
     on_connection("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "Returns all keys that match a pattern.", keys_like)
+        .takes("pattern")
         .categories(&["keyspace", "read", "dangerous", "slow"]),
     on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Returns a random key.", randomkey),
     on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "Returns the number of keys in the database.", dbsize)
         .categories(&["keyspace", "read", "fast"]),
-    flushing("FLUSHALL", "Removes the keys of all databases; concurrent writes survive.", flushall),
-    flushing("FLUSHDB", "Removes the keys of the database; concurrent writes survive.", flushdb),
+    flushing("FLUSHALL", "Removes the keys of all databases; concurrent writes survive.", flushall)
+        .takes("[ASYNC | SYNC]"),
+    flushing("FLUSHDB", "Removes the keys of the database; concurrent writes survive.", flushdb)
+        .takes("[ASYNC | SYNC]"),
     on_connection(
         "SWAPDB",
         3,
@@ -92,6 +102,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Is refused: it cannot be replicated.",
         swapdb,
     )
+    .takes("database other-database")
     .categories(&["keyspace", "write", "dangerous", "fast"]),
 ];
 

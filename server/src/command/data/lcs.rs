@@ -18,7 +18,8 @@ use crate::resp::Reply;
 const MAX_TABLE_CELLS: usize = 64 * 1024 * 1024;
 
 pub(crate) static COMMANDS: &[Command] =
-    &[on_connection("LCS", -3, READ, TWO_KEYS, "string", "Returns the longest common subsequence of two values.", lcs)];
+    &[on_connection("LCS", -3, READ, TWO_KEYS, "string", "Returns the longest common subsequence of two values.", lcs)
+        .takes("key other-key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]")];
 
 /// The options that choose the reply.
 #[derive(Default)]

@@ -53,33 +53,47 @@ const fn blocking_move(name: &'static str, arity: i64, summary: &'static str, ru
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the head of a list.", lpush)
+        .takes("key element ..")
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("lpush")),
     on_coordinator("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the tail of a list.", rpush)
+        .takes("key element ..")
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("rpush")),
     on_coordinator("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts at the head of an existing list.", lpushx)
+        .takes("key element ..")
         .notifies(Events::IfPositive("lpush")),
     on_coordinator("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts at the tail of an existing list.", rpushx)
+        .takes("key element ..")
         .notifies(Events::IfPositive("rpush")),
     popping("LPOP", "Pops from the head; both sides of a netsplit may pop the same element.", lpop)
+        .takes("key [count]")
         .notifies(Events::IfWritten("lpop")),
     popping("RPOP", "Pops from the tail; both sides of a netsplit may pop the same element.", rpop)
+        .takes("key [count]")
         .notifies(Events::IfWritten("rpop")),
     on_keys("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of elements.", llen)
+        .takes("key")
         .access(KeyAccess::All(Access::NONE)),
-    on_keys("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange),
-    on_keys("LINDEX", 3, READ, ONE_KEY, GROUP, "Returns the element at an index.", lindex),
-    read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Returns the indexes of matching elements.", lpos),
+    on_keys("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange)
+        .takes("key start stop"),
+    on_keys("LINDEX", 3, READ, ONE_KEY, GROUP, "Returns the element at an index.", lindex).takes("key index"),
+    read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Returns the indexes of matching elements.", lpos)
+        .takes("key element [RANK rank] [COUNT count] [MAXLEN length]"),
     on_coordinator("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at an index.", lset)
+        .takes("key index element")
         .notifies(Events::IfWritten("lset")),
     on_coordinator("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Inserts an element before or after another.", linsert)
+        .takes("key (BEFORE | AFTER) pivot element")
         .notifies(Events::IfPositive("linsert")),
     on_coordinator("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements equal to a value.", lrem)
+        .takes("key count element")
         .notifies(Events::IfPositive("lrem")),
     on_coordinator("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes the elements outside a range.", ltrim)
+        .takes("key start stop")
         .notifies(Events::Custom(events::ltrim)),
     on_coordinator("LMOVE", 5, WRITE, TWO_KEYS, GROUP, "Moves an element between two lists of one slot.", lmove)
+        .takes("source destination (LEFT | RIGHT) (LEFT | RIGHT)")
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::lmove)),
     on_coordinator(
@@ -91,16 +105,23 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Moves a list's last element to the head of a list in the same slot.",
         rpoplpush,
     )
+    .takes("source destination")
     .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
     .notifies(Events::Custom(events::rpoplpush)),
     on_keys("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty list.", lmpop)
+        .takes("numkeys key .. (LEFT | RIGHT) [COUNT count]")
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::lmpop)),
-    blocking_pop("BLPOP", "Pops the head of the first non-empty list, waiting if all are empty.", blpop),
-    blocking_pop("BRPOP", "Pops the tail of the first non-empty list, waiting if all are empty.", brpop),
-    blocking_move("BLMOVE", 6, "Runs LMOVE, waiting for an element.", blmove),
-    blocking_move("BRPOPLPUSH", 4, "Runs RPOPLPUSH, waiting for an element.", brpoplpush),
+    blocking_pop("BLPOP", "Pops the head of the first non-empty list, waiting if all are empty.", blpop)
+        .takes("key .. timeout"),
+    blocking_pop("BRPOP", "Pops the tail of the first non-empty list, waiting if all are empty.", brpop)
+        .takes("key .. timeout"),
+    blocking_move("BLMOVE", 6, "Runs LMOVE, waiting for an element.", blmove)
+        .takes("source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout"),
+    blocking_move("BRPOPLPUSH", 4, "Runs RPOPLPUSH, waiting for an element.", brpoplpush)
+        .takes("source destination timeout"),
     on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs LMPOP, waiting for an element.", blmpop)
+        .takes("timeout numkeys key .. (LEFT | RIGHT) [COUNT count]")
         .access(KeyAccess::All(Access::BOTH)),
 ];
 

@@ -2,19 +2,22 @@
 //!
 //! The node remembers where each page ended ([`cursors`](crate::keyspace::cursors)), and restarts the scan if it has
 //! forgotten. An element that is present throughout is returned at least once, as Redis promises. As in Redis, a small
-//! collection is returned whole whatever `COUNT` says, because many programs read only the first page.
+//! collection is returned whole whatever `COUNT` says, and in Redis' order, because many programs rely on that.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use replica::{ByteString, CellKind, Exposure, Found, Operation, Read};
 
+use crate::cold;
+use crate::command::data::sets::SMALL_INTEGERS;
 use crate::command::limits::check_pattern;
 use crate::command::requests::{read_first, read_then, request_with, values_only};
 use crate::glob;
 use crate::keyspace::cursors::Foreign;
 use crate::keyspace::dump::score_of;
 use crate::node::Node;
-use crate::request::arguments::Arguments;
+use crate::request::arguments::{Arguments, parse_float};
 use crate::request::flow::Step;
 use crate::request::via::Via;
 use crate::resp::{DoubleText, Reply, parse_integer};
@@ -90,21 +93,26 @@ pub(crate) fn scan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, of
     let style = PageFormat { pattern, with_values };
     read_first(via, node, arguments.get(1), Exposure::Values, read(name.map(ByteString), count), move |found, node| {
         let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
+        let may_be_small = cursor == 0 && is_small(&page, of);
         let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {
-            return style.reply(page, 0).into();
+            return style.reply(if may_be_small { in_redis_order(page, of) } else { page }, 0).into();
         };
         let last = last.clone();
-        if cursor > 0 || page.len() > SMALL_ITEMS || !is_small(&page) {
+        if !may_be_small {
             return style.reply(page, node.cursors.keep(&key, &last)).into();
         }
-        let rest = read(Some(ByteString(last.clone())), (SMALL_ITEMS + 1 - page.len()) as u32);
+        let first_len = page.len();
+        let rest = read(Some(ByteString(last.clone())), (max_small_items(&page, of) + 1 - first_len) as u32);
         let more = values_only(request_with(scope, node, &key, Operation::Read(rest)));
-        read_then(more, node, move |found, node| match page_of(&found, of) {
-            Some(rest) if page.len() + rest.len() <= SMALL_ITEMS && is_small(&rest) => {
+        read_then(more, node, move |found, node| {
+            if let Some(rest) = page_of(&found, of) {
                 page.extend(rest);
-                style.reply(page, 0).into()
+                if is_small(&page, of) {
+                    return style.reply(in_redis_order(page, of), 0).into();
+                }
             }
-            _ => style.reply(page, node.cursors.keep(&key, &last)).into(),
+            page.truncate(first_len);
+            style.reply(page, node.cursors.keep(&key, &last)).into()
         })
     })
 }
@@ -118,8 +126,32 @@ fn page_of(found: &Found, of: Collection) -> Option<Page> {
     is_right_type.then(|| found.of(of.kind()).map(|(name, cell)| (name.to_vec(), value(cell, of))).collect())
 }
 
-/// Returns whether the items are short enough for Redis to keep them packed.
-fn is_small(page: &Page) -> bool {
+fn are_integers(page: &Page, of: Collection) -> bool {
+    of == Collection::Set && page.iter().all(|(name, _)| crdt::reading::parse_integer(name).is_some())
+}
+
+fn max_small_items(page: &Page, of: Collection) -> usize {
+    if are_integers(page, of) { SMALL_INTEGERS } else { SMALL_ITEMS }
+}
+
+/// Orders a whole small collection: a sorted set by score, and a set of integers by value. Ties stay in name order.
+fn in_redis_order(mut page: Page, of: Collection) -> Page {
+    let score = |value: &Reply| if let Reply::Bulk(text) = value { parse_float(text) } else { None };
+    if of == Collection::Sorted {
+        cold::sort_by(&mut page, &|one, other| {
+            score(&one.1).partial_cmp(&score(&other.1)).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(&other.0))
+        });
+    } else if are_integers(&page, of) {
+        cold::sort_by(&mut page, &|one, other| parse_integer(&one.0).cmp(&parse_integer(&other.0)));
+    }
+    page
+}
+
+/// Returns whether the items are few and short enough for Redis to keep them packed.
+fn is_small(page: &Page, of: Collection) -> bool {
+    if page.len() > max_small_items(page, of) {
+        return false;
+    }
     let bytes = |value: &Reply| if let Reply::Bulk(value) = value { value.len() } else { 0 };
     page.iter().all(|(name, value)| name.len() <= SMALL_BYTES && bytes(value) <= SMALL_BYTES)
 }

@@ -36,17 +36,22 @@ const GROUP: &str = "set";
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_keys("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members to a set.", sadd)
+        .takes("key member ..")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("sadd")),
     on_keys("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent add survives.", srem)
+        .takes("key member ..")
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("srem")),
-    on_keys("SMEMBERS", 2, READ, ONE_KEY, GROUP, "Returns all members.", smembers),
+    on_keys("SMEMBERS", 2, READ, ONE_KEY, GROUP, "Returns all members.", smembers).takes("key"),
     on_keys("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a value is a member.", sismember)
+        .takes("key member")
         .access(KeyAccess::All(Access::NONE)),
-    on_keys("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Returns whether each value is a member.", smismember),
+    on_keys("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Returns whether each value is a member.", smismember)
+        .takes("key member .."),
     on_keys("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", scard)
+        .takes("key")
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator(
         "SPOP",
@@ -57,20 +62,28 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Pops random members; both sides of a netsplit may pop the same one.",
         spop,
     )
+    .takes("key [count]")
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("spop")),
-    read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", srandmember),
+    read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", srandmember)
+        .takes("key [count]"),
     on_coordinator("SMOVE", 4, REMOVE_FAST, TWO_KEYS, GROUP, "Moves a member between two sets.", smove)
+        .takes("source destination member")
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
-    on_keys("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),
-    on_keys("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter),
-    on_keys("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
-    on_keys("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
-    on_keys("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
-    storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets.", sinterstore),
-    storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets.", sunionstore),
-    storing("SDIFFSTORE", -3, ALL_KEYS, GROUP, "Stores the members that only the first set has.", sdiffstore),
+    on_keys("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan)
+        .takes("key cursor [MATCH pattern] [COUNT count]"),
+    on_keys("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter).takes("key .."),
+    on_keys("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion).takes("key .."),
+    on_keys("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff)
+        .takes("key .."),
+    on_keys("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard)
+        .takes("numkeys key .. [LIMIT count]"),
+    storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets.", sinterstore)
+        .takes("destination key .."),
+    storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets.", sunionstore).takes("destination key .."),
+    storing("SDIFFSTORE", -3, ALL_KEYS, GROUP, "Stores the members that only the first set has.", sdiffstore)
+        .takes("destination key .."),
 ];
 
 /// Replies with the number of cells that a write has added or removed.
@@ -105,8 +118,20 @@ fn smembers(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
         CellKind::Member,
         Indexes::ALL,
         |member, _| Reply::copied(member),
-        Reply::Set,
+        set_reply,
     )
+}
+
+/// Redis keeps a set of up to this many integers in their order.
+pub(super) const SMALL_INTEGERS: usize = 512;
+
+/// Replies with members. A small set of integers is in ascending order, because programs rely on that.
+fn set_reply(mut members: Vec<Reply>) -> Reply {
+    let integer = |member: &Reply| if let Reply::Bulk(name) = member { reading::parse_integer(name) } else { None };
+    if members.len() <= SMALL_INTEGERS && members.iter().all(|member| integer(member).is_some()) {
+        crate::cold::sort_by(&mut members, &|one, other| integer(one).cmp(&integer(other)));
+    }
+    Reply::Set(members)
 }
 
 fn is_member(cell: Option<&CellState>) -> Reply {
@@ -344,7 +369,7 @@ fn read_combined(
 
 fn reply_with(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, op: SetOp) -> Step {
     let sources: Vec<&[u8]> = arguments.skip(1).collect();
-    read_combined(&sources, op, via, node, |members| Reply::Set(members.into_iter().map(Reply::copied).collect()))
+    read_combined(&sources, op, via, node, |members| set_reply(members.into_iter().map(Reply::copied).collect()))
 }
 
 fn sinter(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -82,57 +82,87 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Sets the scores of members; of concurrent scores, the later one wins.",
         zadd,
     )
+    .takes("key [NX | XX] [GT | LT] [CH] [INCR] (score member) ..")
     .with(Flags::IDEMPOTENT)
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::zadd)),
     on_coordinator("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby)
+        .takes("key amount member")
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("zincr")),
     on_keys("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent write survives.", zrem)
+        .takes("key member ..")
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("zrem")),
-    on_keys("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "Returns the score of a member.", zscore),
-    on_keys("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore),
+    on_keys("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "Returns the score of a member.", zscore).takes("key member"),
+    on_keys("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore)
+        .takes("key member .."),
     on_keys("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", zcard)
+        .takes("key")
         .access(KeyAccess::All(Access::NONE)),
-    query("ZCOUNT", 4, READ_FAST, "Counts the members in a range of scores.", zcount),
-    query("ZLEXCOUNT", 4, READ_FAST, "Counts the members in a range of names.", zlexcount),
-    query("ZRANK", -3, READ_FAST, "Returns the rank of a member, lowest score first.", zrank),
-    query("ZREVRANK", -3, READ_FAST, "Returns the rank of a member, highest score first.", zrevrank),
-    query("ZRANGE", -4, READ, "Returns members by rank, score or name.", zrange),
-    query("ZREVRANGE", -4, READ, "Returns members by rank, highest first.", zrevrange),
-    query("ZRANGEBYSCORE", -4, READ, "Returns members by score.", zrangebyscore),
-    query("ZREVRANGEBYSCORE", -4, READ, "Returns members by score, highest first.", zrevrangebyscore),
-    query("ZRANGEBYLEX", -4, READ, "Returns members by name.", zrangebylex),
-    query("ZREVRANGEBYLEX", -4, READ, "Returns members by name, last first.", zrevrangebylex),
-    storing("ZRANGESTORE", -5, TWO_KEYS, GROUP, "Stores a range of members.", zrangestore),
+    query("ZCOUNT", 4, READ_FAST, "Counts the members in a range of scores.", zcount).takes("key min max"),
+    query("ZLEXCOUNT", 4, READ_FAST, "Counts the members in a range of names.", zlexcount).takes("key min max"),
+    query("ZRANK", -3, READ_FAST, "Returns the rank of a member, lowest score first.", zrank)
+        .takes("key member [WITHSCORE]"),
+    query("ZREVRANK", -3, READ_FAST, "Returns the rank of a member, highest score first.", zrevrank)
+        .takes("key member [WITHSCORE]"),
+    query("ZRANGE", -4, READ, "Returns members by rank, score or name.", zrange)
+        .takes("key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"),
+    query("ZREVRANGE", -4, READ, "Returns members by rank, highest first.", zrevrange)
+        .takes("key start stop [WITHSCORES]"),
+    query("ZRANGEBYSCORE", -4, READ, "Returns members by score.", zrangebyscore)
+        .takes("key min max [WITHSCORES] [LIMIT offset count]"),
+    query("ZREVRANGEBYSCORE", -4, READ, "Returns members by score, highest first.", zrevrangebyscore)
+        .takes("key max min [WITHSCORES] [LIMIT offset count]"),
+    query("ZRANGEBYLEX", -4, READ, "Returns members by name.", zrangebylex).takes("key min max [LIMIT offset count]"),
+    query("ZREVRANGEBYLEX", -4, READ, "Returns members by name, last first.", zrevrangebylex)
+        .takes("key max min [LIMIT offset count]"),
+    storing("ZRANGESTORE", -5, TWO_KEYS, GROUP, "Stores a range of members.", zrangestore)
+        .takes("destination source start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]"),
     on_coordinator("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
+        .takes("key start stop")
         .notifies(Events::IfPositive("zremrangebyrank")),
     on_coordinator("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
+        .takes("key min max")
         .notifies(Events::IfPositive("zremrangebyscore")),
     on_coordinator("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex)
+        .takes("key min max")
         .notifies(Events::IfPositive("zremrangebylex")),
     popping("ZPOPMIN", "Pops the lowest-scored members; both sides of a netsplit may pop the same one.", zpopmin)
+        .takes("key [count]")
         .notifies(Events::IfWritten("zpopmin")),
     popping("ZPOPMAX", "Pops the highest-scored members; both sides of a netsplit may pop the same one.", zpopmax)
+        .takes("key [count]")
         .notifies(Events::IfWritten("zpopmax")),
     on_keys("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty sorted set.", zmpop)
+        .takes("numkeys key .. (MIN | MAX) [COUNT count]")
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::zmpop)),
-    blocking_pop("BZPOPMIN", "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.", bzpopmin),
-    blocking_pop("BZPOPMAX", "Runs ZPOPMAX on the first non-empty sorted set, waiting if all are empty.", bzpopmax),
+    blocking_pop("BZPOPMIN", "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.", bzpopmin)
+        .takes("key .. timeout"),
+    blocking_pop("BZPOPMAX", "Runs ZPOPMAX on the first non-empty sorted set, waiting if all are empty.", bzpopmax)
+        .takes("key .. timeout"),
     on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs ZMPOP, waiting for a member.", bzmpop)
+        .takes("timeout numkeys key .. (MIN | MAX) [COUNT count]")
         .access(KeyAccess::All(Access::BOTH)),
-    query("ZRANDMEMBER", -2, READ, "Returns random members.", zrandmember),
-    on_keys("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan),
-    combining("ZUNION", "Returns a union, with combined scores.", algebra::zunion),
-    combining("ZINTER", "Returns an intersection, with combined scores.", algebra::zinter),
-    combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff),
-    combining("ZINTERCARD", "Returns the size of an intersection.", algebra::zintercard),
-    storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets.", zunionstore),
-    storing("ZINTERSTORE", -4, STORE_KEYS, GROUP, "Stores the intersection of sorted sets.", zinterstore),
-    storing("ZDIFFSTORE", -4, STORE_KEYS, GROUP, "Stores the members that only the first sorted set has.", zdiffstore),
+    query("ZRANDMEMBER", -2, READ, "Returns random members.", zrandmember).takes("key [count [WITHSCORES]]"),
+    on_keys("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan)
+        .takes("key cursor [MATCH pattern] [COUNT count] [NOSCORES]"),
+    combining("ZUNION", "Returns a union, with combined scores.", algebra::zunion)
+        .takes("numkeys key .. [WEIGHTS weight ..] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]"),
+    combining("ZINTER", "Returns an intersection, with combined scores.", algebra::zinter)
+        .takes("numkeys key .. [WEIGHTS weight ..] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]"),
+    combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff)
+        .takes("numkeys key .. [WITHSCORES]"),
+    combining("ZINTERCARD", "Returns the size of an intersection.", algebra::zintercard)
+        .takes("numkeys key .. [LIMIT count]"),
+    storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets.", zunionstore)
+        .takes("destination numkeys key .. [WEIGHTS weight ..] [AGGREGATE (SUM | MIN | MAX)]"),
+    storing("ZINTERSTORE", -4, STORE_KEYS, GROUP, "Stores the intersection of sorted sets.", zinterstore)
+        .takes("destination numkeys key .. [WEIGHTS weight ..] [AGGREGATE (SUM | MIN | MAX)]"),
+    storing("ZDIFFSTORE", -4, STORE_KEYS, GROUP, "Stores the members that only the first sorted set has.", zdiffstore)
+        .takes("destination numkeys key .."),
 ];
 
 /// A member and its score.

@@ -33,11 +33,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Sorts a list, set or sorted set, and returns or stores the result.",
         sort,
     )
+    .takes("key [BY pattern] [LIMIT offset count] [GET pattern] .. [ASC | DESC] [ALPHA] [STORE destination]")
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
     .destination(access::stored_by_sort)
     .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
     on_connection("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Returns a collection's elements, sorted.", sort_ro)
+        .takes("key [BY pattern] [LIMIT offset count] [GET pattern] .. [ASC | DESC] [ALPHA]")
         .with(Flags::MOVABLE_KEYS)
         .access(KeyAccess::All(Access::READ))
         .categories(&["read", "set", "sortedset", "list", "dangerous", "slow"]),

@@ -62,12 +62,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Appends an entry; entries added on both sides of a netsplit are all kept.",
         xadd,
-    )
+    ).takes("key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value) ..")
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::xadd)),
-    on_coordinator("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim)
+    on_coordinator("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim).takes("key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]")
         .notifies(Events::IfPositive("xtrim")),
-    on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries by id.", xdel)
+    on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries by id.", xdel).takes("key id ..")
         .notifies(Events::IfPositive("xdel")),
     on_coordinator(
         "XDELEX",
@@ -77,7 +77,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Removes entries by id, as KEEPREF, DELREF or ACKED says.",
         references::xdelex,
-    )
+    ).takes("key [KEEPREF | DELREF | ACKED] IDS numids id ..")
     .notifies(Events::Own),
     on_coordinator(
         "XACKDEL",
@@ -87,14 +87,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Acknowledges pending entries, and removes them as XDELEX does.",
         references::xackdel,
-    )
+    ).takes("key group [KEEPREF | DELREF | ACKED] IDS numids id ..")
     .notifies(Events::Own),
-    on_coordinator("XSETID", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a stream's last id and counters.", xsetid)
+    on_coordinator("XSETID", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a stream's last id and counters.", xsetid).takes("key id [ENTRIESADDED count] [MAXDELETEDID id]")
         .notifies(Events::Always("xsetid")),
-    on_keys("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
+    on_keys("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen).takes("key")
         .access(KeyAccess::All(Access::NONE)),
-    on_keys("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
-    on_keys("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange),
+    on_keys("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange).takes("key start end [COUNT count]"),
+    on_keys("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange).takes("key end start [COUNT count]"),
     on_connection(
         "XREAD",
         -4,
@@ -103,16 +103,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns the entries after an id in each stream, optionally waiting for some.",
         xread,
-    ),
+    ).takes("[COUNT count] [BLOCK ms] STREAMS key .. id .."),
     on_connection(
         "DOT.XREAD",
         3,
         &["readonly", "noscript", IN_TURN],
         ONE_KEY,
         "dot",
-        "key cursor: returns the entries that the cursor has not seen, including late ones, and the next cursor.",
+        "Returns the entries that the cursor has not seen, including late ones, and the next cursor.",
         dot_xread,
-    ),
+    ).takes("key cursor"),
 ];
 
 fn invalid_id() -> Reply {

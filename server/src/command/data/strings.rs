@@ -50,32 +50,32 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns a string's value; among siblings, every node picks the same one.",
         get,
-    ),
-    on_keys("SET", -3, WRITE, ONE_KEY, GROUP, "Sets a value, replacing the coordinator's siblings.", set)
+    ).takes("key"),
+    on_keys("SET", -3, WRITE, ONE_KEY, GROUP, "Sets a value, replacing the coordinator's siblings.", set).takes("key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | KEEPTTL]")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::ByArguments(access::of_set))
         .notifies(Events::Custom(events::set)),
-    on_coordinator("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key that the coordinator lacks.", setnx)
+    on_coordinator("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key that the coordinator lacks.", setnx).takes("key value")
         .notifies(Events::IfWritten("set")),
-    on_coordinator("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in seconds.", setex)
+    on_coordinator("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in seconds.", setex).takes("key seconds value")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    on_coordinator("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in milliseconds.", psetex)
+    on_coordinator("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in milliseconds.", psetex).takes("key ms value")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    on_coordinator("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a value and returns the old one.", getset)
+    on_coordinator("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a value and returns the old one.", getset).takes("key value")
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("set")),
-    on_coordinator("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and removes the key.", getdel)
+    on_coordinator("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and removes the key.", getdel).takes("key")
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH)),
-    on_coordinator("GETEX", -2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and changes its TTL.", getex)
+    on_coordinator("GETEX", -2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and changes its TTL.", getex).takes("key [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | PERSIST]")
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
@@ -88,12 +88,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns the values of several keys; in a cluster, not a snapshot across slots.",
         mget,
-    ),
-    on_keys("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; in a cluster, not atomic across slots.", mset)
+    ).takes("key .."),
+    on_keys("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; in a cluster, not atomic across slots.", mset).takes("(key value) ..")
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::mset)),
-    on_coordinator("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys if none of them exists.", msetnx)
+    on_coordinator("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys if none of them exists.", msetnx).takes("(key value) ..")
         .notifies(Events::Custom(events::mset)),
     on_coordinator(
         "MSETEX",
@@ -103,7 +103,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Sets several keys with one TTL; NX or XX applies to all.",
         msetex,
-    )
+    ).takes("numkeys (key value) .. [NX | XX] [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | KEEPTTL]")
     .notifies(Events::Custom(events::msetex)),
     on_coordinator(
         "DELIFEQ",
@@ -113,7 +113,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Removes a key if the coordinator's value is this one.",
         delifeq,
-    )
+    ).takes("key value")
     .with(Flags::READS_STRING)
     .access(KeyAccess::All(Access::BOTH)),
     on_coordinator(
@@ -124,24 +124,24 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Removes a key, if its value meets IFEQ, IFNE, IFDEQ or IFDNE.",
         delex,
-    )
+    ).takes("key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]")
     .with(Flags::READS_STRING)
     .access(KeyAccess::All(Access::BOTH)),
-    on_keys("DIGEST", 2, READ_FAST, ONE_KEY, GROUP, "Returns the XXH3 digest of a value.", digest),
-    on_keys("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
+    on_keys("DIGEST", 2, READ_FAST, ONE_KEY, GROUP, "Returns the XXH3 digest of a value.", digest).takes("key"),
+    on_keys("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen).takes("key")
         .access(KeyAccess::All(Access::NONE)),
-    on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append)
+    on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append).takes("key value")
         .with(Flags::READS_STRING)
         .notifies(Events::Always("append")),
-    on_keys("GETRANGE", 4, READ, ONE_KEY, GROUP, "Returns a substring of a value.", getrange),
-    on_keys("SUBSTR", 4, READ, ONE_KEY, GROUP, "Returns a substring, like GETRANGE.", getrange),
-    on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites part of the coordinator's value.", setrange)
+    on_keys("GETRANGE", 4, READ, ONE_KEY, GROUP, "Returns a substring of a value.", getrange).takes("key start end"),
+    on_keys("SUBSTR", 4, READ, ONE_KEY, GROUP, "Returns a substring, like GETRANGE.", getrange).takes("key start end"),
+    on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites part of the coordinator's value.", setrange).takes("key offset value")
         .with(Flags::READS_STRING)
         .notifies(Events::IfWritten("setrange")),
-    counting("INCR", 2, "Adds 1; concurrent increments add up.", incr),
-    counting("DECR", 2, "Subtracts 1; concurrent increments add up.", decr),
-    counting("INCRBY", 3, "Adds a number; concurrent increments add up.", incrby),
-    counting("DECRBY", 3, "Subtracts a number; concurrent increments add up.", decrby),
+    counting("INCR", 2, "Adds 1; concurrent increments add up.", incr).takes("key"),
+    counting("DECR", 2, "Subtracts 1; concurrent increments add up.", decr).takes("key"),
+    counting("INCRBY", 3, "Adds a number; concurrent increments add up.", incrby).takes("key amount"),
+    counting("DECRBY", 3, "Subtracts a number; concurrent increments add up.", decrby).takes("key amount"),
     on_coordinator(
         "INCRBYFLOAT",
         3,
@@ -150,7 +150,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Adds a float; concurrent increments add up.",
         incrbyfloat,
-    )
+    ).takes("key amount")
     .with(Flags::BLIND_WRITE)
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("incrbyfloat")),

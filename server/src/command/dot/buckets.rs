@@ -32,9 +32,10 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
+    "Manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
     run,
-).subcommands(subcommands::DOT_BUCKET)];
+)
+.subcommands(subcommands::DOT_BUCKET)];
 
 pub(super) const MAX_PREFIX_BYTES: usize = 249;
 /// The longest retention of a feed: ten years.

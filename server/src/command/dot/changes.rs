@@ -22,9 +22,9 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["readonly", "blocking", "noscript", IN_TURN],
     NO_KEYS,
     "dot",
-    "prefix cursor [COUNT n] [BLOCK ms]: returns the next cursor, and the keys that have changed or were deleted since this one. The cursor - lists all keys, and $ starts now.",
+    "Returns the next cursor, and the keys that have changed or were deleted since this one. The cursor - lists all keys, and $ starts now.",
     run,
-)];
+).takes("prefix cursor [COUNT count] [BLOCK ms]")];
 
 /// A larger `COUNT` counts as this.
 const MAX_COUNT: usize = 100_000;

@@ -21,25 +21,19 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
-        "DOT.COUNT",
-        -1,
-        &["readonly"],
-        NO_KEYS,
-        GROUP,
-        "[MATCH p]: counts the keys of the cluster by type.",
-        count,
-    )
-    .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
+    on_connection("DOT.COUNT", -1, &["readonly"], NO_KEYS, GROUP, "Counts the keys of the cluster by type.", count)
+        .takes("[MATCH pattern]")
+        .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
     on_connection(
         "DOT.MAPREDUCE",
         -3,
         &["readonly", "noscript"],
         NO_KEYS,
         GROUP,
-        "map reduce [MATCH p]: runs a Lua script on every key, and combines the results with a second script.",
+        "Runs a Lua script on every key, and combines the results with a second script.",
         map_reduce,
     )
+    .takes("map-script reduce-script [MATCH pattern]")
     .with(Flags::READS_EVERY_KEY)
     .categories(&["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
 ];

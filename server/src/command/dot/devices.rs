@@ -26,17 +26,20 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         ONE_KEY,
         "dot",
-        "key request: returns what a device lacks of a document. The sync endpoint uses it.",
+        "Returns what a device lacks of a document. The sync endpoint uses it.",
         run,
-    ),
+    )
+    .takes("key request"),
     on_coordinator(
-        "DOT.PUSH", -3,
+        "DOT.PUSH",
+        -3,
         WRITE,
         ONE_KEY,
         "dot",
-        "key request [documents bytes]: merges the edits of a device into a document, within what is left of its quotas. The sync endpoint uses it.",
+        "Merges the edits of a device into a document, within what is left of its quotas. The sync endpoint uses it.",
         run,
     )
+    .takes("key request [documents bytes]")
     .access(KeyAccess::All(Access::BOTH))
     .categories(&["dot", "write", "dangerous", "slow"])
     .notifies(Events::Own),

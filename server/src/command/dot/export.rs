@@ -28,9 +28,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", IN_TURN],
         NO_KEYS,
         "dot",
-        "cursor [MATCH p] [COUNT n]: returns a page of keys like SCAN, including streams that have groups but no entries.",
+        "Returns a page of keys like SCAN, including streams that have groups but no entries.",
         keys,
     )
+    .takes("cursor [MATCH pattern] [COUNT count]")
     .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
     read_on_coordinator(
         "DOT.EXPORT",
@@ -38,18 +39,20 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         ONE_KEY,
         "dot",
-        "key [type name]: returns a page of the key's cells with all their siblings, starting after the named cell.",
+        "Returns a page of the key's cells with all their siblings, starting after the named cell.",
         export,
-    ),
+    )
+    .takes("key [type name]"),
     on_coordinator(
         "DOT.IMPORT",
         -4,
         WRITE,
         ONE_KEY,
         "dot",
-        "key type name [value ..]: writes one cell returned by DOT.EXPORT, whatever the key's current type.",
+        "Writes one cell returned by DOT.EXPORT, whatever the key's current type.",
         import,
     )
+    .takes("key type name [value ..]")
     .categories(&["dot", "keyspace", "write", "dangerous", "slow"]),
 ];
 

@@ -19,7 +19,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin"],
     NO_KEYS,
     "dot",
-    "CUT node .. | HEAL | DELAY ms | DROP percent | LIST: injects network faults, for demos and tests.",
+    "Injects network faults, for demos and tests.",
     fault,
 )
 .subcommands(subcommands::DOT_FAULT)];

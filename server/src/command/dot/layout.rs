@@ -29,7 +29,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SHOW; STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | REMOVE | STAGE REPLICAS n; PLAN; COMMIT plan; REVERT: shows or changes the cluster's layout.",
+    "Shows or changes the cluster's layout.",
     run,
 )
 .subcommands(subcommands::DOT_LAYOUT)];

@@ -15,7 +15,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin"],
     NO_KEYS,
     "dot",
-    "LIST | ACK: lists this node's losses of data that no peer has repaired, or acknowledges them.",
+    "Manages this node's losses of data that no peer has repaired.",
     loss,
 )
 .subcommands(subcommands::DOT_LOSS)];

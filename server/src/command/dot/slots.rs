@@ -24,16 +24,9 @@ use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::resp::Reply;
 
-pub(crate) static COMMANDS: &[Command] = &[on_connection(
-    "DOT.SLOTS",
-    -2,
-    &["admin", IN_TURN],
-    NO_KEYS,
-    "dot",
-    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; DEFAULT; STATUS; SIZES: moves existing keys into one slot or back, keeps all in one until the cluster grows, or shows the rules, the last move and the size of such slots.",
-    run,
-)
-.subcommands(subcommands::DOT_SLOTS)];
+pub(crate) static COMMANDS: &[Command] =
+    &[on_connection("DOT.SLOTS", -2, &["admin", IN_TURN], NO_KEYS, "dot", "Moves keys into one slot or back.", run)
+        .subcommands(subcommands::DOT_SLOTS)];
 
 const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..], DEFAULT, STATUS or SIZES";
 

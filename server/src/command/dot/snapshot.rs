@@ -33,9 +33,10 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["readonly", IN_TURN],
     NO_KEYS,
     "dot",
-    "OPEN | SCAN cursor [MATCH p] | EXPORT key type name | CLOSE: reads all keys as they were at one time.",
+    "Reads all keys as they were at one time.",
     run,
 )
+.takes("(OPEN | SCAN cursor [MATCH pattern] | EXPORT key type name | CLOSE)")
 .categories(&["dot", "keyspace", "read", "dangerous", "slow"])];
 
 /// The time for which `OPEN` waits for the end of a slot move. A client that is refused then knows why it waits.

@@ -22,18 +22,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["movablekeys", "noscript"],
         KeySpec::Inner,
         "dot",
-        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] [RECEIPT] command ..: runs a command with these quorums; without a command, sets them for this connection.",
+        "Runs a command with these quorums; without a command, sets them for this connection.",
         with,
-    ),
+    ).takes("(R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms | RECEIPT) .. [command [argument ..]]"),
     on_connection(
         "DOT.SESSION",
         -1,
         &["fast", IN_TURN],
         NO_KEYS,
         "dot",
-        "[token | OFF]: starts, resumes or ends a causal session, whose replies are never older than what it has seen.",
+        "Starts, resumes or ends a causal session, whose replies are never older than what it has seen.",
         keep_session,
-    ),
+    ).takes("[OFF | token]"),
 ];
 
 pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -25,21 +25,15 @@ const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
     on_keys("FCALL", -3, FCALL, KEYS, GROUP, "Calls a library function on its keys' coordinator.", fcall)
+        .takes("function numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
     on_keys("FCALL_RO", -3, &["readonly", "noscript"], KEYS, GROUP, "Calls a read-only library function.", fcall)
+        .takes("function numkeys [key ..] [argument ..]")
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    on_connection(
-        "FUNCTION",
-        -2,
-        &["noscript"],
-        NO_KEYS,
-        GROUP,
-        "Manages function libraries: LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], DUMP, RESTORE, STATS.",
-        function,
-    )
-    .subcommands(subcommands::FUNCTION),
+    on_connection("FUNCTION", -2, &["noscript"], NO_KEYS, GROUP, "Manages function libraries.", function)
+        .subcommands(subcommands::FUNCTION),
 ];
 
 fn not_found() -> Reply {

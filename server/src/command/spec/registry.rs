@@ -105,6 +105,12 @@ pub(crate) fn resolve(arguments: &Arguments<'_>) -> Result<&'static Command, Rep
 }
 
 fn unknown(arguments: &Arguments<'_>) -> Reply {
+    if arguments.is(0, "SYNC") || arguments.is(0, "PSYNC") {
+        return Reply::error(format!(
+            "ERR unknown command '{}': nodes do not replicate as Redis does. In place of redis-cli --rdb, use dotted backup dump.rdb",
+            arguments.text(0)
+        ));
+    }
     let shown = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(128)]).into_owned();
     let rest: String = arguments.skip(1).take(20).map(|argument| format!("'{}' ", shown(argument))).collect();
     Reply::error(format!("ERR unknown command '{}', with args beginning with: {}", shown(arguments.get(0)), rest))

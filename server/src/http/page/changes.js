@@ -1,6 +1,6 @@
-// Shows the changes of a bucket that has a feed. It uses the functions of page.js, which announces the feeds.
-/* global by, changed, chosen, document, element, EventSource, lookSoon, show, shown */
-"use strict";
+// Shows the changes of a bucket that has a feed. page.js announces the feeds.
+import { by, element, shown } from "./dom.js";
+import { changed, chosen, show } from "./page.js";
 
 const CHANGES_SHOWN = 100;
 const RECONNECT_MS = 2000;
@@ -25,7 +25,6 @@ function followFeed() {
     changes.slice(-CHANGES_SHOWN).forEach(showChange);
     while (list.children.length > CHANGES_SHOWN) list.lastChild.remove();
     if (list.children.length === 0) say("No changes since this page was opened.");
-    if (changes.length > 0) lookSoon();
   };
   stream.addEventListener("problem", (message) => say(JSON.parse(message.data).message));
   stream.onerror = () => {

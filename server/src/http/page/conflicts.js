@@ -1,6 +1,8 @@
-// Shows and resolves the conflicts of a key of any type. It uses the functions of page.js, which calls it.
-/* global ask, change, command, element, shown, SIBLINGS_SHOWN, table */
-"use strict";
+// Shows and resolves the conflicts of a key of any type.
+import { command } from "./api.js";
+import { dotElements } from "./description.js";
+import { element, shown } from "./dom.js";
+import { SIBLINGS_SHOWN, change, colourOf, table } from "./page.js";
 
 const CONFLICTS_PER_PAGE = 50;
 
@@ -18,16 +20,17 @@ function resolveButton(key, label, ...how) {
   return element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, ...how)) }, label);
 }
 
-function conflictElements(key, type, { id, kind, path, values, nodes, times }) {
+function conflictElements(key, type, { id, kind, path, values, nodes, times, dots = [] }) {
   const [cause, ...labels] = KINDS[kind] ?? [`has ${values.length} siblings from concurrent writes`, "keep this one", "keep this one"];
   let place = type === "list" ? `Element ${path}` : shown(path);
   if (kind === "types" || type === "string") place = "The key";
   const card = (value, index) => {
-    const text = kind === "removed-element" && index === 0 ? "(removed)" : shown(value);
-    const writer = nodes ? `, by ${nodes[index]} at ${new Date(times[index]).toLocaleString()}` : "";
+    const removal = { "removed-element": 0, "removed-member": values.length - 1 }[kind];
+    const text = index === removal ? "(removed)" : shown(value);
+    const writer = nodes ? `, via ${nodes[index]}, ${new Date(times[index]).toLocaleString()}` : "";
     const button = id ? resolveButton(key, labels[Math.min(index, 1)], "PICK", index + 1, "CONFLICT", id) : null;
     return element("div", { class: "sibling" }, element("pre", {}, text),
-      element("p", { class: "quiet" }, `${index === 0 ? "shown" : "hidden"}${writer} `, button));
+      element("p", { class: "quiet dots" }, `${index === 0 ? "shown" : "hidden"}${writer}`, ...dotElements(dots.slice(index, index + 1), colourOf), button));
   };
   const parts = [element("p", { class: "warn" }, `${place} ${cause}.`), ...values.slice(0, SIBLINGS_SHOWN).map(card)];
   if (values.length > SIBLINGS_SHOWN) parts.push(element("p", { class: "quiet" }, `and ${values.length - SIBLINGS_SHOWN} more`));
@@ -45,8 +48,10 @@ function policyButtons(key, conflicts) {
 }
 
 /** Returns the elements for a page of a key's conflicts, and a button for the next page. */
-async function conflictsOf(key, cursor = "0") {
-  const page = await command("DOT.GET", key, "CURSOR", cursor, "COUNT", CONFLICTS_PER_PAGE);
+export async function conflictsOf(key, cursor = "0") {
+  const words = ["DOT.GET", key, "CURSOR", cursor, "COUNT", CONFLICTS_PER_PAGE];
+  // A coordinator of 0.5.0 does not know the option.
+  const page = await command(...words, "DETAILS").catch(() => command(...words));
   const parts = page.conflicts.flatMap((conflict) => conflictElements(key, page.type, conflict));
   if (cursor === "0" && page.conflicts.length > 1 && page.conflicts[0].id) parts.unshift(policyButtons(key, page.conflicts));
   if (page.contents.length) parts.push(table(page.contents.map((row) => ({ ...row, at: new Date(row.at).toLocaleString() }))));
@@ -59,17 +64,3 @@ async function conflictsOf(key, cursor = "0") {
   }
   return parts;
 }
-
-/** Returns the keys with conflicts between two cursors of a scan. */
-async function keysWithConflicts(matching, from, to) {
-  const keys = new Set();
-  let cursor = from;
-  do {
-    const { body } = await ask(`kv?${new URLSearchParams({ matching, cursor, conflicts: "true", count: "1000" })}`);
-    for (const key of body.keys) keys.add(shown(key));
-    cursor = String(body.cursor);
-  } while (cursor !== "0" && (to === "0" || Number(cursor) < Number(to)));
-  return keys;
-}
-
-Object.assign(globalThis, { conflictsOf, keysWithConflicts });

@@ -1,6 +1,6 @@
-// Shows the connected devices and the heaviest users. It uses the functions of page.js, which announces the status.
-/* global by, document, replace, table */
-"use strict";
+// Shows the connected devices and the heaviest users. page.js announces the status.
+import { by, replace } from "./dom.js";
+import { table } from "./page.js";
 
 document.addEventListener("devices", ({ detail: { devices, heaviest_users: users } }) => {
   by("devices").hidden = devices === 0 && users.length === 0;

@@ -1,12 +1,21 @@
 // The node's page: what /status, /merges, /kv and a few commands say. Texts of clients are only ever set as text.
-"use strict";
+import { Silence, ask, command } from "./api.js";
+import "./changes.js";
+import { conflictsOf } from "./conflicts.js";
+import { dotElements, fingerprint } from "./description.js";
+import "./devices.js";
+import { by, element, replace, shown } from "./dom.js";
+import { healthOf } from "./health.js";
+import { KeyList, named } from "./keys.js";
+import { copiesElement, readCopies, readSummary } from "./owners.js";
+
+export { SIBLINGS_SHOWN, change, changed, chosen, colourOf, show, table };
 
 const COLOURS = ["#2f7fd8", "#e08a1e", "#2e9e6b", "#c2478d", "#7a62d3", "#a8852a", "#1f9fb5", "#d2553f", "#6b8e23", "#8c6b5a"];
 const MERGES_SHOWN = 100;
 const STATUS_EVERY_MS = 2000;
 const LATE_S = 2;
 const ROWS_SHOWN = 500;
-const PAGES_AT_ONCE = 50;
 const SHOW_AGAIN_MS = 1000;
 const SIBLINGS_SHOWN = 50;
 /** What is said of each member, and what that means. */
@@ -18,58 +27,17 @@ const COLUMNS = [
   ["ahead", "events that it has and this node lacks, as of its last report"], ["client address", ""],
 ];
 
-const by = (id) => document.getElementById(id);
 const colour = (place) => COLOURS[place % COLOURS.length];
-
-/** An element with attributes and children; a text is only ever a text. */
-function element(name, attributes = {}, ...children) {
-  const made = document.createElement(name);
-  for (const [key, value] of Object.entries(attributes)) {
-    if (key.startsWith("on")) made.addEventListener(key.slice(2), value);
-    else if (value !== false && value !== null && value !== undefined) made.setAttribute(key, value);
-  }
-  made.append(...children.filter((child) => child !== null && child !== undefined));
-  return made;
-}
-
-/** Nobody is there. */
-class Silence extends Error {}
-
-/** What a node says; its own words if it refuses. */
-async function ask(path, options) {
-  const response = await fetch(path, options).catch(() => { throw new Silence("this node is not responding"); });
-  const text = await response.text();
-  const isJson = (response.headers.get("content-type") || "").includes("json");
-  const body = isJson && text ? JSON.parse(text) : text;
-  if (!response.ok && response.status !== 300) throw new Error(body && body.message ? body.message : `${response.status} ${text}`);
-  return { body, response, text };
-}
-
-async function command(...words) {
-  const { body } = await ask("command", {
-    method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words),
-  });
-  return body.reply;
-}
-
-/** A text of the data, or how its bytes are written. */
-const shown = (value) => (value !== null && typeof value === "object" ? JSON.stringify(value) : String(value));
+let memberNames = [];
+const colourOf = (name) => colour(memberNames.indexOf(name)) ?? "gray";
 
 /** Says what is wrong; what a refresh has said, the next one takes back, and nothing else. */
-let isOfRefresh = false;
-function trouble(message, fromRefresh = false, isMild = false) {
-  if (!message && fromRefresh && !isOfRefresh) return;
+let isOfRefresh = true;
+function trouble(message, fromRefresh = false, level = "bad") {
+  if (level === "good" && !isOfRefresh) return;
   isOfRefresh = fromRefresh;
-  by("trouble").hidden = !message;
-  by("trouble").classList.toggle("mild", isMild);
-  by("trouble").textContent = message || "";
-}
-
-/** Puts other children in the place of an element's; who has chosen one by the keyboard stays there. */
-function replace(parent, ...children) {
-  const held = parent.contains(document.activeElement) ? document.activeElement.dataset.is : undefined;
-  parent.replaceChildren(...children);
-  if (held) parent.querySelector(`[data-is="${CSS.escape(held)}"]`)?.focus();
+  by("trouble").className = level;
+  if (by("trouble").textContent !== message) by("trouble").textContent = message;
 }
 
 // The cluster
@@ -166,7 +134,7 @@ function members(status) {
     const cells = [
       ["name", mark(place), member.name + (member.name === status.node ? " (this node)" : "")],
       [state[0], element("span", {}, state[1], " ", button)],
-      ["", member.keys === null ? "?" : member.keys.toLocaleString()],
+      ["", member.keys === null || !member.alive ? "?" : member.keys.toLocaleString()],
       ["", String(counts(status.owners, place))],
       ["", String(coordinators.filter((other) => other === place).length)],
       number(counts(status.filling, place)),
@@ -227,7 +195,8 @@ async function fault(...words) {
 async function refresh() {
   const wasStale = document.body.classList.contains("stale");
   try {
-    const { body: status } = await ask("status");
+    const status = await ask("status");
+    memberNames = status.members.map((member) => member.name);
     document.body.classList.remove("stale");
     by("node").textContent = `node ${status.node}`;
     document.title = `Dotted: ${status.node}`;
@@ -237,13 +206,10 @@ async function refresh() {
     zones(status);
     document.dispatchEvent(new CustomEvent("feeds", { detail: status.feeds }));
     document.dispatchEvent(new CustomEvent("devices", { detail: status }));
-    const [verdict, why] = (status.health || "good").split(/: (.*)/s);
-    trouble(why ? `Health, as seen by this node: ${why}` : "", true, verdict === "fair");
-    if (wasStale) {
-      look(false);
-      if (chosen !== null) show(chosen, true);
-    }
-    await notice();
+    const { level, text } = healthOf(status);
+    trouble(text, true, level);
+    if (wasStale && chosen !== null) show(chosen, true);
+    await Promise.all([keyList.follow(), notice()]);
   } catch (error) {
     const isSilent = error instanceof Silence;
     document.body.classList.toggle("stale", isSilent);
@@ -253,84 +219,35 @@ async function refresh() {
 
 // Keys
 
-let cursor = "0";
+const keyList = new KeyList((key) => show(key));
 let chosen = null;
-
-/** Those with siblings are others now. */
-let looksSoon = null;
-function lookSoon() {
-  looksSoon ??= setTimeout(() => { looksSoon = null; look(false); }, SHOW_AGAIN_MS);
-}
-
-let looks = 0;
-async function look(more) {
-  const turn = looks += 1;
-  const from = more ? cursor : "0";
-  let at = from;
-  const parameters = new URLSearchParams({ matching: by("pattern").value || "*", count: "200" });
-  if (by("conflicts").checked) parameters.set("conflicts", "true");
-  if (!more) by("keys").replaceChildren(element("li", { class: "quiet" }, "Searching .."));
-  try {
-    const found = [];
-    // A page has the keys among so many that match: perhaps none.
-    for (let pages = 0; pages < PAGES_AT_ONCE && !found.length; pages += 1) {
-      parameters.set("cursor", at);
-      const { body } = await ask(`kv?${parameters}`);
-      found.push(...body.keys);
-      at = String(body.cursor);
-      if (at === "0") break;
-    }
-    if (turn !== looks) return;
-    cursor = at;
-    found.sort((one, other) => (shown(one) < shown(other) ? -1 : 1));
-    const rows = found.map((key) => element("li", {}, element("button", {
-      type: "button", "data-key": shown(key), onclick: () => show(key),
-    }, named(key))));
-    if (!more) by("keys").replaceChildren();
-    by("keys").querySelector(".quiet")?.remove();
-    by("keys").append(...rows);
-    // A user who may not list conflicts gets no marks.
-    keysWithConflicts(parameters.get("matching"), from, at).then((marked) => {
-      for (const { firstChild: button } of rows) button.classList.toggle("conflict", marked.has(button.dataset.key));
-    }, () => {});
-    const none = cursor === "0" ? "No keys." : "No keys so far.";
-    if (!by("keys").children.length) by("keys").append(element("li", { class: "quiet" }, none));
-    by("more").hidden = cursor === "0";
-    const count = by("keys").querySelectorAll("button").length;
-    by("count").textContent = count > 10 ? `${count.toLocaleString()} keys${cursor === "0" ? "" : " so far"}` : "";
-  } catch (error) {
-    by("keys").querySelector(".quiet")?.replaceChildren("Cannot list keys.");
-    trouble(error.message);
-  }
-}
-
-/** A key as people are told of it. */
-const named = (key) => shown(key) || "(the empty key)";
 
 /** Shows a key: one that somebody has just chosen, or one that stands in the address already. */
 async function show(key, isNamed = false) {
   chosen = key;
-  chosenDots = null;
-  by("key").setAttribute("aria-busy", "true");
+  chosenCopies = null;
+  document.body.classList.add("has-key");
+  if (!isNamed) by("key").setAttribute("aria-busy", "true");
   by("key").dataset.shown = String(performance.now());
   const turn = by("key").dataset.shown;
   // A binary key has no place there.
   const address = typeof key === "string" ? `#${encodeURIComponent(key)}` : location.pathname + location.search;
   if (!isNamed) history.pushState(null, "", address);
-  for (const button of by("keys").querySelectorAll("button")) {
-    button.toggleAttribute("aria-current", button.dataset.key === shown(key));
-  }
+  keyList.markChosen(key);
   const parts = [element("h3", { tabindex: "-1" }, named(key))];
+  // They are read first, so that a later write differs from them.
+  const copies = await readCopies(key);
   try {
-    const explained = await command("DOT.EXPLAIN", key);
-    parts.push(...(await contents(key)), ...owners(explained));
+    parts.push(...(await contents(key)));
+    parts.push(element("h3", {}, "At each owner"), copiesElement(copies, colourOf), owners(await command("DOT.EXPLAIN", key)));
   } catch (error) {
     parts.push(element("p", { class: "bad" }, error.message));
   }
   if (by("key").dataset.shown !== turn) return;
+  chosenCopies = fingerprint(copies);
   by("key").removeAttribute("aria-busy");
   by("key").replaceChildren(...parts);
-  // There it stands below the list.
+  // There it stands above the list.
   if (!isNamed && matchMedia("(max-width: 46rem)").matches) by("key").scrollIntoView();
 }
 
@@ -347,15 +264,14 @@ function changed(key) {
   }, SHOW_AGAIN_MS);
 }
 
-/** What the chosen string was when it was shown: somebody may write it where nothing is merged. */
-let chosenDots = null;
-const dotsOf = ({ siblings }) => siblings.map(({ dot }) => dot).join(" ");
+/** The fingerprint of the chosen key's copies when it was shown. */
+let chosenCopies = null;
 async function notice() {
-  if (chosen === null || chosenDots === null) return;
-  const [key, was] = [chosen, chosenDots];
-  // It may be of another type by now.
-  const now = await command("DOT.GET", key).then(dotsOf, () => null);
-  if (now !== was && key === chosen && chosenDots === was) changed(key);
+  const key = chosen;
+  const was = chosenCopies;
+  if (was === null) return;
+  const now = fingerprint(await readCopies(key));
+  if (now !== was && key === chosen && chosenCopies === was) changed(key);
 }
 
 /** The key in the page's address. */
@@ -374,16 +290,16 @@ async function change(key, how) {
     await how();
     await show(key, true);
     by("key").querySelector("h3")?.focus();
-    if (by("conflicts").checked) look(false);
+    await keyList.reload();
   } catch (error) {
     by("key").prepend(element("p", { class: "bad" }, error.message));
   }
 }
 
-/** What the key is, how long it lives, and a button that ends it. */
-async function life(key, type) {
+/** How long the key lives, and a button that ends it. */
+async function life(key) {
   const left_ms = await command("PTTL", key);
-  const told = `type ${type}${left_ms >= 0 ? `, expires in ${duration(Math.ceil(left_ms / 1000))}` : ""} `;
+  const told = left_ms >= 0 ? `expires in ${duration(Math.ceil(left_ms / 1000))} ` : "";
   const again = element("button", { type: "button", onclick: () => show(key, true) }, "reload");
   const choice = element("span", {});
   // A second click at the same place must not be the one that deletes.
@@ -396,17 +312,18 @@ async function life(key, type) {
 }
 
 /** The one value of a string. */
-function siblingOf(sibling) {
-  return element("div", { class: "sibling" }, element("pre", {}, shown(sibling.value)),
-    element("p", { class: "quiet" }, `dot ${sibling.dot}, by ${sibling.node} at ${new Date(sibling.at).toLocaleString()}`));
+function siblingOf(sibling, isCounter) {
+  // A counter has no single writer. Its summary names all.
+  const writer = element("p", { class: "quiet dots" }, `via ${sibling.node}, ${new Date(sibling.at).toLocaleString()}`, ...dotElements([sibling.dot], colourOf));
+  return element("div", { class: "sibling" }, element("pre", {}, shown(sibling.value)), isCounter ? null : writer);
 }
 
 async function contents(key) {
   const type = await command("TYPE", key);
   const conflicts = await conflictsOf(key);
-  by("keys").querySelector(`[data-key="${CSS.escape(shown(key))}"]`)?.classList.toggle("conflict", conflicts.length > 0);
   if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
-  const about = [await life(key, type), ...conflicts];
+  const summary = await readSummary(key) ?? type;
+  const about = [element("p", { class: "summary" }, summary.replace(/; expires in .*/, "")), await life(key), ...conflicts];
   if (conflicts.length && type !== "string") about.push(element("p", { class: "quiet" }, "Plain reads show:"));
   if (type === "ReJSON-RL") return [...about, ...await jsonDocument(key)];
   if (type !== "string") {
@@ -415,10 +332,9 @@ async function contents(key) {
     return [...about, cells(type, await command(read[0], key, ...read.slice(1)))];
   }
   const seen = await command("DOT.GET", key);
-  if (key === chosen) chosenDots = dotsOf(seen);
   const areMany = seen.siblings.length > 1;
   const write = (value) => change(key, () => command("DOT.SET", key, seen.context || "-", value));
-  const siblings = conflicts.length ? [] : seen.siblings.slice(0, SIBLINGS_SHOWN).map(siblingOf);
+  const siblings = conflicts.length ? [] : seen.siblings.slice(0, SIBLINGS_SHOWN).map((sibling) => siblingOf(sibling, summary.startsWith("counter")));
   const field = element("textarea", { "aria-label": "value", spellcheck: "false" });
   field.value = seen.siblings.map((sibling) => shown(sibling.value)).join("\n");
   field.dataset.was = field.value;
@@ -458,8 +374,10 @@ function owners({ slot, partition, owners: all, ...rest }) {
   const rows = all.map((owner) => ({
     ...owner, reachable: owner.reachable ? "yes" : "no", cells: Array.isArray(owner.cells) ? cells(owner.cells) : owner.cells,
   }));
-  return [element("h3", {}, "owners"), told, table(rows)];
+  const toggle = (event) => { showsClocks = event.target.open; };
+  return element("details", { open: showsClocks, ontoggle: toggle }, element("summary", {}, "Clocks and stored cells"), told, table(rows));
 }
+let showsClocks = false;
 
 /** Objects as rows, under the names of which any of them says something. */
 function table(rows) {
@@ -488,21 +406,17 @@ function follow() {
     list.querySelector(".quiet")?.remove();
     const part = merge.field ?? merge.member;
     const [was, is] = merge.siblings;
-    const text = `${new Date().toLocaleTimeString()}  ${merge.key}${part === undefined ? "" : ` / ${part}`}  (${merge.type}) `
+    const text = `${new Date().toLocaleTimeString()}  ${merge.key}${part === undefined ? "" : ` / ${part}`}  (${(merge.types ?? [merge.type]).join(" and ")}) `
       + `from ${merge.from}: ${merge.in.length} added, ${merge.out.length} removed, siblings ${was} → ${is}`;
     list.prepend(element("li", { class: is > 1 ? "warn" : "" }, text));
     while (list.children.length > MERGES_SHOWN) list.lastChild.remove();
     if (merge.key === chosen) changed(chosen);
-    if (was !== is && by("conflicts").checked) lookSoon();
   };
 }
 
-by("search").addEventListener("submit", (event) => { event.preventDefault(); look(false); });
-by("conflicts").addEventListener("change", () => look(false));
-by("more").addEventListener("click", () => look(true));
 by("heal").addEventListener("click", () => fault("HEAL"));
-refresh();
-look(false).then(showNamed);
+keyList.reload();
+refresh().then(showNamed);
 window.addEventListener("hashchange", showNamed);
 follow();
 setInterval(() => { if (!document.hidden) refresh(); }, STATUS_EVERY_MS);

@@ -35,12 +35,16 @@ pub(crate) struct Writers {
 
 impl Writers {
     pub(crate) fn name(&self, dot: &Dot, entry: &Entry) -> String {
+        self.known_name(dot, entry).unwrap_or_else(|| UNKNOWN_NAME.to_owned())
+    }
+
+    pub(crate) fn known_name(&self, dot: &Dot, entry: &Entry) -> Option<String> {
         let writer = match labelled_writer(dot, entry) {
             Some(number) => self.view.members.nodes.keys().copied().find(|node| number_of(*node) == number),
             None if self.may_have_moved(dot, entry) => None,
             None => Some(dot.actor.node),
         };
-        writer.map_or_else(|| UNKNOWN_NAME.to_owned(), |node| self.view.name(node))
+        writer.map(|node| self.view.name(node))
     }
 
     /// Returns whether an entry without a label may have come with a move.

@@ -166,6 +166,7 @@ impl WorkerRef {
             ToWorker::PeerBusy(node, busy_ms) => {
                 worker.allow_busy_time(&mut worker.shards.clone().lock(worker.index), node, busy_ms);
             }
+            ToWorker::Describe(request) => worker.describe_own_copy(request),
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
     }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use replica::{Answer, KeyHash, PartitionId, Quorum, Request};
+use replica::{Answer, CellId, CellKind, KeyHash, Operation, PartitionId, Quorum, Read, Request};
 use tokio::time::{Instant, sleep};
 
 use super::{Task, every};
 use crate::command::data::key_pages::{conflicts_operation, decode_page};
+use crate::keyspace::document;
 use crate::node::Node;
+use crate::node::conflicts::Count;
 use crate::peer::PeerFrame;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +36,7 @@ async fn count(task: &Task) {
         // A count fails while coordinators change. The last one stands until then.
         if let Some(found) = count_coordinated(node).await {
             counts = found;
-            node.conflicts.set(node.id, counts.values().sum());
+            node.conflicts.update(node.id, |own| *own = counts.values().copied().sum());
         }
         task.finish_round(None);
         let factor = if node.conflicts.of(node.id) == before { REST_FACTOR } else { SHORT_REST_FACTOR };
@@ -44,7 +46,7 @@ async fn count(task: &Task) {
             // A client's listing may have found a partition free of conflicts meanwhile.
             let candidates = node.conflicts.candidates();
             if counts.extract_if(.., |partition, _| !candidates.contains(partition)).count() > 0 {
-                node.conflicts.set(node.id, counts.values().sum());
+                node.conflicts.update(node.id, |own| *own = counts.values().copied().sum());
             }
             if Instant::now() >= rest_until {
                 break;
@@ -53,7 +55,7 @@ async fn count(task: &Task) {
     }
 }
 
-async fn count_coordinated(node: &Node) -> Option<BTreeMap<PartitionId, u64>> {
+async fn count_coordinated(node: &Node) -> Option<BTreeMap<PartitionId, Count>> {
     let view = node.view();
     let mut counts = BTreeMap::new();
     for partition in node.conflicts.candidates() {
@@ -67,12 +69,24 @@ async fn count_coordinated(node: &Node) -> Option<BTreeMap<PartitionId, u64>> {
                 return None;
             };
             let (keys, next) = decode_page(&found).ok()?;
-            let own_keys = keys.iter().filter(|(key, _)| !node.slots.is_leftover(&key.0, partition));
-            *counts.entry(partition).or_default() += own_keys.count() as u64;
+            let count: &mut Count = counts.entry(partition).or_default();
+            for (key, kind) in keys.into_iter().filter(|(key, _)| !node.slots.is_leftover(&key.0, partition)) {
+                count.keys += 1;
+                if kind == CellKind::Document && has_devices(key.0, partition, node).await? {
+                    count.of_devices += 1;
+                }
+            }
             cursor = next;
         }
     }
     Some(counts)
+}
+
+async fn has_devices(stored_name: Vec<u8>, partition: PartitionId, node: &Node) -> Option<bool> {
+    let note = CellId { kind: CellKind::Note, name: document::DEVICES.into() };
+    let request = Request::new(partition, stored_name, Operation::Read(Read::Cells(vec![note])));
+    let Answer::Found(found) = node.ask(Request { quorum: Quorum::of(1), ..request }).await else { return None };
+    Some(found.of(CellKind::Note).next().is_some())
 }
 
 async fn report(node: &Node) {
@@ -81,11 +95,13 @@ async fn report(node: &Node) {
     let mut next_warning = Instant::now();
     loop {
         ticks.tick().await;
-        let frame = PeerFrame::Conflicts(node.conflicts.of(node.id));
+        let own = node.conflicts.of(node.id);
         for peer in node.view().alive.iter().filter(|peer| **peer != node.id) {
-            node.peers.send(*peer, &frame);
+            node.peers.send(*peer, &PeerFrame::DeviceConflicts(own.of_devices));
+            node.peers.send(*peer, &PeerFrame::Conflicts(own.keys));
         }
-        let total = node.conflict_keys();
+        let count = node.conflict_count();
+        let total = count.keys.saturating_sub(count.of_devices);
         if total > logged && Instant::now() >= next_warning {
             tracing::warn!("keys with conflicts: {total}; `dotted conflicts` shows and resolves them");
             next_warning = Instant::now() + WARNING_INTERVAL;

@@ -1,9 +1,7 @@
 //! Formats conflicts: as a summary, as text, and as JSON lines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
 
-use indicatif::HumanDuration;
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
@@ -11,29 +9,22 @@ use crate::cold;
 use crate::command::conflict::TYPES;
 use crate::command::conflict::policy::Policy;
 use crate::json_bytes::text as json_text;
+use crate::keyspace::description::{Row, excerpt, removal_among, role_of, table};
+use crate::os::clock::wall_ms;
 use crate::tools::client::{bytes, field, named};
 use crate::tools::conflicts::read::{Conflict, KeyConflicts};
 use crate::tools::table::Table;
 
 const SHOWN_ROWS: usize = 30;
 const SHOWN_CONTENTS: usize = 10;
-const SHOWN_BYTES: usize = 200;
+const SHOWN_CHARS: usize = 200;
 
-/// Returns the start of a user's bytes in a form that a terminal does not interpret.
 fn escaped(text: &[u8]) -> String {
-    let mut shown = String::new();
-    for chunk in text[..text.len().min(SHOWN_BYTES)].utf8_chunks() {
-        shown.extend(chunk.valid().escape_debug());
-        shown += &chunk.invalid().escape_ascii().to_string();
-    }
-    if text.len() > SHOWN_BYTES {
-        shown += &format!(".. ({} bytes)", text.len());
-    }
-    shown
+    excerpt::unquoted(text, SHOWN_CHARS)
 }
 
 pub(super) fn quoted(text: &[u8]) -> String {
-    format!("\"{}\"", escaped(text))
+    excerpt::quoted(text, SHOWN_CHARS)
 }
 
 fn value_text(value: &OwnedFrame) -> String {
@@ -51,12 +42,36 @@ fn value_json(value: &OwnedFrame) -> Value {
     }
 }
 
-fn writer_text(conflict: &Conflict, index: usize) -> String {
-    let (Some(node), Some(at_ms)) = (conflict.nodes.get(index), conflict.times_ms.get(index)) else {
-        return String::new();
-    };
-    let age = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_millis(at_ms.unsigned_abs()));
-    format!("  by {}, {} ago", escaped(node.as_bytes()), HumanDuration(age))
+/// Returns the rows of a conflict as `DOT.SHOW` has them. With a `choice`, their roles are those of the plan.
+fn rows_of(conflict: &Conflict, is_json: bool, choice: Option<usize>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (index, value) in conflict.values.iter().enumerate() {
+        let role = match choice {
+            Some(kept) if kept == index => "keep",
+            Some(_) => "discard",
+            None => role_of(index),
+        };
+        let value = if Some(index) == removal_among(&conflict.kind, conflict.values.len()) {
+            "(removed)".to_owned()
+        } else if is_json || conflict.kind == TYPES {
+            escaped(bytes(value))
+        } else {
+            value_text(value)
+        };
+        rows.push(Row {
+            label: (index + 1).to_string(),
+            value,
+            role: role.to_owned(),
+            origin: conflict
+                .nodes
+                .get(index)
+                .map(|node| format!("via {}", escaped(node.as_bytes())))
+                .unwrap_or_default(),
+            at_ms: conflict.times_ms.get(index).map(|at_ms| at_ms.unsigned_abs()),
+            dots: conflict.dots.get(index).map(|dot| escaped(dot.as_bytes())).into_iter().collect(),
+        });
+    }
+    rows
 }
 
 pub(super) fn text(key: &KeyConflicts, policy: Option<&Policy>) -> String {
@@ -69,14 +84,8 @@ pub(super) fn text(key: &KeyConflicts, policy: Option<&Policy>) -> String {
             format!("id {}", conflict.id)
         };
         lines.push(format!("  {}{place}, {id}", conflict.kind));
-        for (index, value) in conflict.values.iter().enumerate() {
-            let role = match choice {
-                Some(kept) if kept == index => "keep",
-                Some(_) => "discard",
-                None if index == 0 => "shown",
-                None => "hidden",
-            };
-            lines.push(format!("    {role:<8}{}{}", value_text(value), writer_text(conflict, index)));
+        for line in table(&rows_of(conflict, key.is_document(), choice), wall_ms()) {
+            lines.push(format!("  {line}"));
         }
     }
     for content in key.contents.iter().take(SHOWN_CONTENTS) {
@@ -129,8 +138,11 @@ struct Counts {
 pub(super) struct Summary {
     /// By database, prefix and type.
     groups: BTreeMap<[String; 3], Counts>,
-    nodes: BTreeSet<String>,
+    /// The writers of all values.
+    pub(super) nodes: BTreeSet<String>,
     planned: usize,
+    /// The planned conflicts in documents that devices sync.
+    of_devices: usize,
     /// The planned conflicts of which a hidden value is kept.
     changing: usize,
     /// Those of which the shown value is kept, although a hidden one is newer.
@@ -164,6 +176,7 @@ impl Summary {
             self.nodes.extend(conflict.nodes.iter().map(|node| escaped(node.as_bytes())));
             if let Some(index) = choice {
                 self.planned += 1;
+                self.of_devices += usize::from(key.has_devices);
                 let is_newest = conflict.times_ms.first() == conflict.times_ms.iter().max();
                 self.older_shown += usize::from(index == 0 && !is_newest);
                 self.changing += usize::from(index > 0);
@@ -214,6 +227,12 @@ impl Summary {
             text += &format!(
                 "\nconflicts in which the kept value shows, but a discarded one is newer: {}",
                 self.older_shown
+            );
+        }
+        if self.of_devices > 0 {
+            text += &format!(
+                "\nconflicts in documents of devices, whose users would no longer be asked: {}",
+                self.of_devices
             );
         }
         if *skipped > 0 {

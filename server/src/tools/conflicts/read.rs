@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
-use replica::Namespace;
+use replica::{CellKind, Namespace};
 
 use crate::command::conflict::TYPES;
 use crate::command::conflict::policy::Policy;
 use crate::error::Error;
+use crate::keyspace::merge_report::type_name;
 use crate::tools::client::{
-    Argv, Client, argv, argv_of, bytes, field, info_field, items_in, named, number, strings, text,
+    Argv, Client, argv, argv_of, bytes, field, info_field, items_in, named, number, number_in, strings, text,
 };
 use crate::tools::copy::Scan;
 
@@ -30,6 +31,7 @@ pub(super) struct Conflict {
     pub(super) values: Vec<OwnedFrame>,
     pub(super) nodes: Vec<String>,
     pub(super) times_ms: Vec<i64>,
+    pub(super) dots: Vec<String>,
 }
 
 impl Conflict {
@@ -41,6 +43,7 @@ impl Conflict {
             values: items_in(frame, "values").to_vec(),
             nodes: items_in(frame, "nodes").iter().map(text).collect(),
             times_ms: items_in(frame, "times").iter().map(number).collect(),
+            dots: items_in(frame, "dots").iter().map(text).collect(),
         }
     }
 
@@ -55,12 +58,20 @@ impl Conflict {
 pub(super) struct KeyConflicts {
     pub(super) name: KeyName,
     pub(super) type_name: String,
+    /// Whether it is a document that devices sync.
+    pub(super) has_devices: bool,
+    /// Whether its coordinator knows `DETAILS` and `PICKS`, which 0.5.0 does not.
+    pub(super) has_details: bool,
     conflicts: Vec<Conflict>,
     /// The values of all its types, if it has several.
     pub(super) contents: Vec<OwnedFrame>,
 }
 
 impl KeyConflicts {
+    pub(super) fn is_document(&self) -> bool {
+        self.type_name == type_name(CellKind::Document)
+    }
+
     /// Returns the conflicts, each with the index of the value that the policy keeps.
     pub(super) fn choices(&self, policy: Option<&Policy>) -> Vec<(&Conflict, Option<usize>)> {
         let mut choices = Vec::new();
@@ -111,31 +122,52 @@ pub(super) fn batches(names: &[KeyName]) -> impl Iterator<Item = &[KeyName]> {
     names.chunk_by(|one, other| one.database == other.database).flat_map(|names| names.chunks(BATCH_KEYS))
 }
 
-fn page_command(name: &KeyName, cursor: &str) -> Argv {
-    argv([&b"DOT.GET"[..], &name.key, b"CURSOR", cursor.as_bytes()])
+/// Each page searches a whole document, so pages are as large as a node makes them.
+fn page_command(name: &KeyName, cursor: &str, details: Option<&str>) -> Argv {
+    let options = ["CURSOR", cursor, "COUNT", "1000000"].into_iter().chain(details).map(str::as_bytes);
+    argv([&b"DOT.GET"[..], &name.key].into_iter().chain(options))
+}
+
+/// Returns `None` if a node does not know the options.
+fn first_pages(
+    client: &mut Client,
+    batch: &[KeyName],
+    details: Option<&str>,
+) -> Result<Option<Vec<OwnedFrame>>, Error> {
+    let commands: Vec<Argv> = batch.iter().map(|name| page_command(name, "0", details)).collect();
+    match client.pipeline(&commands) {
+        Err(Error::Answer { why, .. }) if why == "ERR syntax error" => Ok(None),
+        pages => pages.map(Some),
+    }
 }
 
 /// Selects the database of a batch, and reads those of its keys that still have conflicts.
 pub(super) fn conflicts_of(client: &mut Client, batch: &[KeyName]) -> Result<Vec<KeyConflicts>, Error> {
     let Some(first) = batch.first() else { return Ok(Vec::new()) };
     client.select(first.database)?;
-    let commands: Vec<Argv> = batch.iter().map(|name| page_command(name, "0")).collect();
-    let pages = client.pipeline(&commands).map_err(|error| match error {
-        Error::Answer { why, .. } if why == "ERR syntax error" => {
-            Error::NotWell("dotted conflicts needs 0.5.0 or later on all nodes".to_owned())
-        }
-        other => other,
-    })?;
+    let mut details = Some("DETAILS");
+    let mut pages = first_pages(client, batch, details)?;
+    if pages.is_none() {
+        details = None;
+        pages = first_pages(client, batch, details)?;
+    }
+    let pages = pages.ok_or_else(|| Error::NotWell("dotted conflicts needs 0.5.0 or later on all nodes".to_owned()))?;
     let mut keys = Vec::new();
     for (name, mut page) in batch.iter().zip(pages) {
-        let type_name = field(&page, "type");
-        let mut key = KeyConflicts { name: name.clone(), type_name, conflicts: Vec::new(), contents: Vec::new() };
+        let mut key = KeyConflicts {
+            name: name.clone(),
+            type_name: field(&page, "type"),
+            has_devices: number_in(&page, "devices") > 0,
+            has_details: details.is_some(),
+            conflicts: Vec::new(),
+            contents: Vec::new(),
+        };
         loop {
             key.conflicts.extend(items_in(&page, "conflicts").iter().map(Conflict::of));
             key.contents.extend_from_slice(items_in(&page, "contents"));
             match field(&page, "cursor").as_str() {
                 "0" => break,
-                cursor => page = client.call(&page_command(name, cursor))?,
+                cursor => page = client.call(&page_command(name, cursor, details))?,
             }
         }
         if !key.conflicts.is_empty() {

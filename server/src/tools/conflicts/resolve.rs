@@ -8,16 +8,19 @@ use std::path::Path;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::command::conflict::NO_SUCH_CONFLICT;
 use crate::command::conflict::policy::Policy;
 use crate::error::Error;
-use crate::tools::client::{Argv, Client, argv};
+use crate::tools::client::{Argv, Client, argv, number};
 use crate::tools::conflicts::output::{json_line, quoted};
-use crate::tools::conflicts::read::{KeyName, batches, conflicts_of};
+use crate::tools::conflicts::read::{KeyConflicts, KeyName, batches, conflicts_of};
 use crate::tools::progress;
 
 /// A key is read again after it was resolved: its values may have changed, or a hidden type may have conflicts of its own.
 const MAX_ROUNDS: usize = 4;
 const PIPELINE_COMMANDS: usize = 200;
+/// A command has room for many more arguments than these take.
+const PICKS_PER_COMMAND: usize = 100_000;
 
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -66,13 +69,15 @@ pub(super) fn resolve(
             let mut commands = Vec::new();
             let mut lines = String::new();
             for key in conflicts_of(client, batch)? {
+                let mut picks = Vec::new();
                 for (conflict, choice) in key.choices(Some(policy)) {
                     let Some(index) = choice else { continue };
-                    commands.push(pick_command(&key.name, index, &conflict.id));
+                    picks.push(Pick { number: (index + 1).to_string(), id: &conflict.id });
                     if file.is_some() && saved_ids.insert((key.name.clone(), conflict.id.clone())) {
                         lines += &json_line(&key, conflict, choice);
                     }
                 }
+                commands.extend(pick_commands(&key, &picks));
             }
             failures.clear();
             if commands.is_empty() {
@@ -81,8 +86,9 @@ pub(super) fn resolve(
             if let Some(file) = &mut file {
                 file.append(&lines)?;
             }
-            failures = execute(client, &commands)?;
-            outcome.resolved += commands.len() - failures.len();
+            let round = execute(client, &commands)?;
+            failures = round.failures;
+            outcome.resolved += round.resolved;
         }
         outcome.failures.extend(failures);
         bar.inc(batch.len() as u64);
@@ -91,19 +97,48 @@ pub(super) fn resolve(
     Ok(outcome)
 }
 
-fn pick_command(name: &KeyName, index: usize, id: &str) -> Argv {
-    argv([&b"DOT.RESOLVE"[..], &name.key, b"PICK", (index + 1).to_string().as_bytes(), b"CONFLICT", id.as_bytes()])
+/// The value to keep of one conflict.
+struct Pick<'p> {
+    number: String,
+    id: &'p str,
 }
 
-/// Returns the key and the error of each command that is refused.
-fn execute(client: &mut Client, commands: &[Argv]) -> Result<Vec<String>, Error> {
-    let mut failures = Vec::new();
+/// A node searches a whole document for a conflict, so it gets all picks of a document at once.
+fn pick_commands(key: &KeyConflicts, picks: &[Pick<'_>]) -> Vec<Argv> {
+    let command = |words: Vec<&str>| {
+        argv([&b"DOT.RESOLVE"[..], &key.name.key].into_iter().chain(words.into_iter().map(str::as_bytes)))
+    };
+    let mut commands = Vec::new();
+    if key.is_document() && key.has_details {
+        for picks in picks.chunks(PICKS_PER_COMMAND) {
+            let mut words = vec!["PICKS"];
+            words.extend(picks.iter().flat_map(|pick| [pick.number.as_str(), pick.id]));
+            commands.push(command(words));
+        }
+    } else {
+        for pick in picks {
+            commands.push(command(vec!["PICK", &pick.number, "CONFLICT", pick.id]));
+        }
+    }
+    commands
+}
+
+/// Counts the conflicts that the commands resolve, and describes each that they do not.
+fn execute(client: &mut Client, commands: &[Argv]) -> Result<Outcome, Error> {
+    let mut outcome = Outcome::default();
     for commands in commands.chunks(PIPELINE_COMMANDS) {
         for (command, reply) in commands.iter().zip(client.pipeline_once(commands)?) {
-            if let OwnedFrame::Error(why) = reply {
-                failures.push(format!("{}: {why}", quoted(&command[1])));
+            let picks = if command[2] == b"PICKS" { (command.len() - 3) / 2 } else { 1 };
+            let (resolved, why) = match &reply {
+                OwnedFrame::Error(why) => (0, why.as_str()),
+                OwnedFrame::Integer(_) => (number(&reply).unsigned_abs() as usize, NO_SUCH_CONFLICT),
+                _ => (1, ""),
+            };
+            outcome.resolved += resolved;
+            for _ in resolved..picks {
+                outcome.failures.push(format!("{}: {why}", quoted(&command[1])));
             }
         }
     }
-    Ok(failures)
+    Ok(outcome)
 }

@@ -23,44 +23,33 @@ use crate::request::values::index_range;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    reading("JSON.ARRLEN", -2, "key [path]: returns the lengths of arrays.", length),
-    reading(
-        "JSON.ARRINDEX",
-        -4,
-        "key path json [start [stop]]: returns the first index of a value in arrays, or -1.",
-        index,
-    ),
+    reading("JSON.ARRLEN", -2, "Returns the lengths of arrays.", length).takes("key [path]"),
+    reading("JSON.ARRINDEX", -4, "Returns the first index of a value in arrays, or -1.", index)
+        .takes("key path json [start [stop]]"),
     editing(
         ("JSON.ARRAPPEND", "json.arrappend"),
         -4,
         WRITE,
-        "key path json [json ..]: appends to arrays. Concurrent elements are all kept.",
+        "Appends to arrays. Concurrent elements are all kept.",
         insert,
-    ),
-    editing(
-        ("JSON.ARRINSERT", "json.arrinsert"),
-        -5,
-        WRITE,
-        "key path index json [json ..]: inserts into arrays before an index.",
-        insert,
-    ),
+    )
+    .takes("key path json .."),
+    editing(("JSON.ARRINSERT", "json.arrinsert"), -5, WRITE, "Inserts into arrays before an index.", insert)
+        .takes("key path index json .."),
     on_keys(
         "JSON.ARRPOP",
         -2,
         REMOVE,
         ONE_KEY,
         "json",
-        "key [FORMAT STRINGS | EXPAND1 | EXPAND] [path [index]]: removes and returns an element of arrays, by default the last.",
-        |arguments, via, node| by_protocol(pop, arguments, via, node))
+        "Removes and returns an element of arrays, by default the last.",
+        |arguments, via, node| by_protocol(pop, arguments, via, node),
+    )
+    .takes("key [FORMAT (STRINGS | EXPAND1 | EXPAND)] [path [index]]")
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("json.arrpop")),
-    editing(
-        ("JSON.ARRTRIM", "json.arrtrim"),
-        5,
-        REMOVE,
-        "key path start stop: keeps only an inclusive range of arrays.",
-        trim,
-    ),
+    editing(("JSON.ARRTRIM", "json.arrtrim"), 5, REMOVE, "Keeps only an inclusive range of arrays.", trim)
+        .takes("key path start stop"),
 ];
 
 fn len_of(json: &Json) -> Option<usize> {

@@ -1,9 +1,10 @@
 //! Lists the conflicts of a document for `DOT.GET`, and resolves them for `DOT.RESOLVE`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crdt::Json;
+use crdt::hub::json_change;
+use crdt::{ConflictKind, Json};
 use replica::Keys;
 use serde_json::Value;
 
@@ -13,9 +14,9 @@ use crate::command::conflict::{Conflict, NO_SUCH_CONFLICT, SIBLINGS};
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::reads::read_request;
 use crate::command::data::json::{Change, Plan, existing, open};
-use crate::command::limits::parse_json;
+use crate::command::limits::{parse_json, require_documents};
 use crate::command::requests::read_then;
-use crate::keyspace::document::OpenDocument;
+use crate::keyspace::document::{Document, Extent, OpenDocument};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::decode_reply;
@@ -123,6 +124,56 @@ pub(in crate::command) fn resolve_by_id(
     plan.execute(&mut document, keys).map(|()| resolved())
 }
 
+/// Resolves the conflicts with these ids, each to the value with this index. Returns how many of them there were.
+pub(in crate::command) fn resolve_by_ids(
+    key: &[u8],
+    mut choices: BTreeMap<String, usize>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<usize, Refused> {
+    let mut document = resolvable(key, keys, node)?;
+    let mut in_place = BTreeMap::new();
+    let mut insertions = Vec::new();
+    for conflict in document.hub.all_conflicts() {
+        let Some(index) = choices.remove(&conflict.id) else { continue };
+        if index >= conflict.values.len() {
+            return Err(pick_out_of_range(conflict.values.len()).into());
+        }
+        // These insert at an index, which another insertion of the same edit would shift.
+        if index > 0 && matches!(conflict.kind, ConflictKind::RemovedElement | ConflictKind::Move) {
+            insertions.push((conflict.id, index));
+        } else {
+            in_place.insert(conflict.id, index);
+        }
+    }
+    let mut resolved = resolve_each(&mut document, in_place, keys, node)?;
+    for insertion in insertions {
+        resolved += resolve_each(&mut document, [insertion].into(), keys, node)?;
+    }
+    Ok(resolved)
+}
+
+/// Resolves many conflicts in one edit, which searches the document once for all of them.
+fn resolve_each(
+    document: &mut OpenDocument<'_>,
+    choices: BTreeMap<String, usize>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<usize, Refused> {
+    if choices.is_empty() {
+        return Ok(0);
+    }
+    require_documents(node)?;
+    let mut resolved = 0;
+    keys.without_new_conflicts(document.key, |keys| {
+        document.edit(Extent::Parts, keys, |root| {
+            resolved = json_change::resolve_each(root, choices)?;
+            Ok(())
+        })
+    })?;
+    Ok(resolved)
+}
+
 /// Resolves each conflict that the policy applies to. Returns the most values that any place still has.
 pub(in crate::command) fn resolve_all(
     key: &[u8],
@@ -138,16 +189,15 @@ pub(in crate::command) fn resolve_all(
         _ => resolvable(key, keys, node)?,
     };
     for _ in 0..MAX_ROUNDS {
-        let mut plan = Plan::new(node);
+        let mut choices = BTreeMap::new();
         for conflict in document.hub.all_conflicts() {
             if let Some(index) = choose(policy, conflict.kind.name(), &conflict.values) {
-                plan.add(&[], Change::Resolve(conflict.id, index))?;
+                choices.insert(conflict.id, index);
             }
         }
-        if plan.changes.is_empty() {
+        if resolve_each(&mut document, choices, keys, node)? == 0 {
             break;
         }
-        plan.execute(&mut document, keys)?;
     }
     Ok(all(&document).iter().map(|conflict| conflict.values.len()).max().unwrap_or(1))
 }
@@ -166,8 +216,11 @@ fn resolvable<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<
 /// Returns the index that `PICK n` chooses among so many values.
 pub(in crate::command) fn picked(arguments: &Arguments<'_>, count: usize) -> Result<usize, Refused> {
     let number = usize::try_from(arguments.integer(3)?).ok().filter(|number| (1..=count).contains(number));
-    let why = || Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"));
-    Ok(number.ok_or_else(why)? - 1)
+    Ok(number.ok_or_else(|| pick_out_of_range(count))? - 1)
+}
+
+pub(in crate::command) fn pick_out_of_range(count: usize) -> Reply {
+    Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"))
 }
 
 /// The reply of `DOT.RESOLVE`: no context, and one value left.
@@ -186,7 +239,7 @@ fn convert(conflict: crdt::Conflict) -> Conflict {
 }
 
 /// Returns the conflicts of a document. Those of a typed one have no ids.
-pub(in crate::command) fn all(document: &OpenDocument<'_>) -> Vec<Conflict> {
+pub(in crate::command) fn all(document: &Document) -> Vec<Conflict> {
     let hub = &document.hub;
     if !hub.has_typed() {
         return hub.all_conflicts().into_iter().map(convert).collect();

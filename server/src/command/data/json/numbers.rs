@@ -26,9 +26,11 @@ const fn arithmetic((name, event): (&'static str, &'static str), summary: &'stat
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    arithmetic(("JSON.NUMINCRBY", "json.numincrby"), "key path number: adds to numbers. Concurrent increments add up."),
-    arithmetic(("JSON.NUMMULTBY", "json.nummultby"), "key path number: sets numbers to their products with it."),
-    arithmetic(("JSON.NUMPOWBY", "json.numpowby"), "key path number: raises numbers to that power."),
+    arithmetic(("JSON.NUMINCRBY", "json.numincrby"), "Adds to numbers. Concurrent increments add up.")
+        .takes("key path number"),
+    arithmetic(("JSON.NUMMULTBY", "json.nummultby"), "Sets numbers to their products with it.")
+        .takes("key path number"),
+    arithmetic(("JSON.NUMPOWBY", "json.numpowby"), "Raises numbers to that power.").takes("key path number"),
 ];
 
 type Operations = (fn(i64, i64) -> Option<i64>, fn(f64, f64) -> f64);

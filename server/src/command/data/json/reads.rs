@@ -36,52 +36,37 @@ pub(super) const fn reading(name: &'static str, arity: i64, summary: &'static st
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_keys(
-        "JSON.GET",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [INDENT s] [NEWLINE s] [SPACE s] [FORMAT STRING | EXPAND1 | EXPAND] [path ..]: returns values as JSON, or in RESP3.",
-        |arguments, via, node| by_protocol(get, arguments, via, node),
-    ),
-    reading("JSON.RESP", -2, "key [path]: returns values as nested arrays.", resp),
+    on_keys("JSON.GET", -2, READ, ONE_KEY, "json", "Returns values as JSON, or in RESP3.", |arguments, via, node| {
+        by_protocol(get, arguments, via, node)
+    })
+    .takes("key [INDENT text] [NEWLINE text] [SPACE text] [NOESCAPE] [FORMAT (STRING | EXPAND1 | EXPAND)] [path ..]"),
+    reading("JSON.RESP", -2, "Returns values as nested arrays.", resp).takes("key [path]"),
     read_on_coordinator(
         "JSON.DEBUG",
         -3,
         READ,
         KeySpec::Fixed(2, 2, 1),
         "json",
-        "MEMORY key [path]: returns the least sizes of values, in bytes.",
+        "Returns the least sizes of values, in bytes.",
         memory,
-    ),
-    on_connection(
-        "JSON.MGET",
-        -3,
-        READ,
-        ALL_BUT_LAST,
-        "json",
-        "key [key ..] path: returns the value at a path in each document.",
-        mget,
-    ),
-    on_keys(
-        "JSON.TYPE",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [path]: returns the types of values.",
-        |arguments, via, node| by_protocol(types, arguments, via, node),
-    ),
-    reading("JSON.STRLEN", -2, "key [path]: returns the lengths of strings, in bytes.", strlen),
-    reading("JSON.OBJLEN", -2, "key [path]: returns the numbers of members of objects.", objlen),
-    reading("JSON.OBJKEYS", -2, "key [path]: returns the sorted keys of objects.", objkeys),
+    )
+    .takes("MEMORY key [path]"),
+    on_connection("JSON.MGET", -3, READ, ALL_BUT_LAST, "json", "Returns the value at a path in each document.", mget)
+        .takes("key .. path"),
+    on_keys("JSON.TYPE", -2, READ, ONE_KEY, "json", "Returns the types of values.", |arguments, via, node| {
+        by_protocol(types, arguments, via, node)
+    })
+    .takes("key [path]"),
+    reading("JSON.STRLEN", -2, "Returns the lengths of strings, in bytes.", strlen).takes("key [path]"),
+    reading("JSON.OBJLEN", -2, "Returns the numbers of members of objects.", objlen).takes("key [path]"),
+    reading("JSON.OBJKEYS", -2, "Returns the sorted keys of objects.", objkeys).takes("key [path]"),
     reading(
         "JSON.SIBLINGS",
         -2,
-        "key [path]: returns the concurrent values at a path, the winner first; without one, of every place that has several.",
+        "Returns the concurrent values at a path, the winner first; without one, of every place that has several.",
         super::conflicts::siblings,
-    ),
+    )
+    .takes("key [path]"),
 ];
 
 /// Replies with `reply_for` each selected value. It returns `None` for a value of another type than `wanted`.

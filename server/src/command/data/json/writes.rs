@@ -39,9 +39,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         ("JSON.SET", "json.set"),
         -4,
         WRITE,
-        "key path json [NX | XX] [FORMAT JSON | BSON]: sets values, or adds a member to an object. It writes only what differs.",
+        "Sets values, or adds a member to an object. It writes only what differs.",
         set,
     )
+    .takes("key path json [NX | XX] [FORMAT (JSON | BSON)]")
     .notifies(Events::Custom(events::json_set)),
     on_coordinator(
         "JSON.MSET",
@@ -49,36 +50,35 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         KeySpec::Fixed(1, -1, 3),
         "json",
-        "key path json [key path json ..]: sets values in documents of one slot, atomically.",
+        "Sets values in documents of one slot, atomically.",
         mset,
     )
+    .takes("(key path json) ..")
     .notifies(Events::Custom(events::json_mset)),
-    editing(("JSON.MERGE", "json.merge"), -4, WRITE, "key path json [FORMAT JSON | BSON]: applies a merge patch (RFC 7396).", merge),
-    editing(("JSON.DEL", "json.del"), -2, REMOVE, "key [path]: removes values; at the root, the key.", del),
-    editing(("JSON.FORGET", "json.del"), -2, REMOVE, "key [path]: another name of JSON.DEL.", del),
-    editing(
-        ("JSON.CLEAR", "json.clear"),
-        -2,
-        REMOVE,
-        "key [path]: empties objects and arrays, and sets numbers to 0.",
-        clear,
-    ),
+    editing(("JSON.MERGE", "json.merge"), -4, WRITE, "Applies a merge patch (RFC 7396).", merge)
+        .takes("key path json [FORMAT (JSON | BSON)]"),
+    editing(("JSON.DEL", "json.del"), -2, REMOVE, "Removes values; at the root, the key.", del).takes("key [path]"),
+    editing(("JSON.FORGET", "json.del"), -2, REMOVE, "Is another name of JSON.DEL.", del).takes("key [path]"),
+    editing(("JSON.CLEAR", "json.clear"), -2, REMOVE, "Empties objects and arrays, and sets numbers to 0.", clear)
+        .takes("key [path]"),
     editing(
         ("JSON.COMPACT", "json.compact"),
         2,
         REMOVE,
-        "key: forgets all that was removed from a document. Devices that are away may have to rebase.",
+        "Forgets all that was removed from a document. Devices that are away may have to rebase.",
         compact,
-    ),
-    editing(("JSON.TOGGLE", "json.toggle"), -2, WRITE, "key [path]: negates booleans.", toggle),
-    editing(("JSON.STRAPPEND", "json.strappend"), -3, WRITE, "key [path] json: appends to strings.", strappend),
+    )
+    .takes("key"),
+    editing(("JSON.TOGGLE", "json.toggle"), -2, WRITE, "Negates booleans.", toggle).takes("key [path]"),
+    editing(("JSON.STRAPPEND", "json.strappend"), -3, WRITE, "Appends to strings.", strappend).takes("key [path] json"),
     editing(
         ("JSON.TOTEXT", "json.totext"),
         -2,
         WRITE,
-        "key [path]: makes strings texts, which devices can edit together, and returns their lengths.",
+        "Makes strings texts, which devices can edit together, and returns their lengths.",
         to_text,
-    ),
+    )
+    .takes("key [path]"),
 ];
 
 /// Writes to the places of a path, or creates its place. Replies nil if neither is possible or allowed.

@@ -37,17 +37,9 @@ use crate::request::via::Via;
 use crate::resp::Reply;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    on_coordinator(
-        "XGROUP",
-        -2,
-        WRITE,
-        SECOND,
-        GROUP,
-        "Manages consumer groups: CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.",
-        xgroup,
-    )
-    .subcommands(subcommands::XGROUP)
-    .notifies(Events::Custom(events::xgroup)),
+    on_coordinator("XGROUP", -2, WRITE, SECOND, GROUP, "Manages consumer groups.", xgroup)
+        .subcommands(subcommands::XGROUP)
+        .notifies(Events::Custom(events::xgroup)),
     on_keys(
         "XREADGROUP",
         -7,
@@ -57,6 +49,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         "Delivers new entries to a consumer, or returns its pending ones; optionally waits.",
         xreadgroup,
     )
+    .takes("GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key .. id ..")
     .access(KeyAccess::All(Access::BOTH)),
 ];
 

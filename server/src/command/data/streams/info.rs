@@ -21,16 +21,9 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
 
-pub(in crate::command) static COMMANDS: &[Command] = &[read_on_coordinator(
-    "XINFO",
-    -2,
-    READ,
-    SECOND,
-    GROUP,
-    "Describes a stream and its consumer groups: STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group.",
-    xinfo,
-)
-.subcommands(subcommands::XINFO)];
+pub(in crate::command) static COMMANDS: &[Command] =
+    &[read_on_coordinator("XINFO", -2, READ, SECOND, GROUP, "Describes a stream and its consumer groups.", xinfo)
+        .subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let sub = arguments.keyword(1);

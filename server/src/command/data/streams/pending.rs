@@ -20,7 +20,7 @@ use crate::request::error::{Done, Refused};
 use crate::resp::{Reply, parse_integer};
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    on_coordinator("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Acknowledges entries, and returns how many.", xack),
+    on_coordinator("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Acknowledges entries, and returns how many.", xack).takes("key group id .."),
     read_on_coordinator(
         "XPENDING",
         -3,
@@ -29,8 +29,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns a group's delivered but unacknowledged entries.",
         xpending,
-    ),
-    on_coordinator("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Transfers pending entries to a consumer.", xclaim)
+    ).takes("key group [[IDLE ms] start end count [consumer]]"),
+    on_coordinator("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Transfers pending entries to a consumer.", xclaim).takes("key group consumer min-idle-ms id .. [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]")
         .access(KeyAccess::All(Access::BOTH)),
     on_coordinator(
         "XAUTOCLAIM",
@@ -40,7 +40,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         GROUP,
         "Transfers idle pending entries to a consumer, and returns the id to continue from.",
         xautoclaim,
-    )
+    ).takes("key group consumer min-idle-ms start [COUNT count] [JUSTID]")
     .access(KeyAccess::All(Access::BOTH)),
 ];
 

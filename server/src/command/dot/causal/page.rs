@@ -1,9 +1,10 @@
-//! `DOT.GET key CURSOR c [COUNT n]`: a page of a key's conflicts.
+//! `DOT.GET key CURSOR c [COUNT n] [DETAILS]`: a page of a key's conflicts.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crdt::reading::{self, Sibling};
-use replica::{Actor, CellId, CellKind, CellState, Found, Keys};
+use replica::{Actor, CellId, CellKind, CellState, Found, Keys, View};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::cold;
@@ -11,7 +12,8 @@ use crate::command::conflict::{Conflict, SIBLINGS, Writer, decode_cell, encode_c
 use crate::command::data::conflicts::{conflict_of_types, conflicting, digest_type, id_of_siblings, kinds_of, walk};
 use crate::command::data::json;
 use crate::command::dot::named;
-use crate::keyspace::merge_report::type_name;
+use crate::keyspace::document;
+use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::keyspace::stream::{self, EntryId};
 use crate::node::Node;
 use crate::node::slot_moves::writers::Writers;
@@ -34,6 +36,8 @@ struct Page<'p> {
     /// The values of all types, if the key has several.
     contents: Vec<Reply>,
     max_count: usize,
+    /// With `DETAILS`, the view that names the dots.
+    details: Option<Arc<View>>,
     bytes: usize,
     next: Option<CellId>,
 }
@@ -70,7 +74,12 @@ impl Page<'_> {
     }
 
     fn add_conflict(&mut self, conflict: Conflict) {
-        let reply = conflict.into_reply();
+        let dots = self.details.as_ref().map(|view| conflict.writers.iter().map(|it| dot_name(&it.dot, view)));
+        let dots = dots.map(Reply::array);
+        let mut reply = conflict.into_reply();
+        if let (Reply::Map(fields), Some(dots)) = (&mut reply, dots) {
+            fields.push((Reply::bulk("dots"), dots));
+        }
         self.bytes += reply.size_bytes();
         self.conflicts.push(reply);
     }
@@ -174,8 +183,9 @@ fn first_index(key: &[u8], from: &[u8], keys: &Keys<'_, '_>) -> Result<u64, Refu
     Ok(keys.place(key, &first)?.unwrap_or(0))
 }
 
-fn parse_count(arguments: &Arguments<'_>) -> Result<usize, Refused> {
-    match arguments.len() {
+/// Parses the `COUNT` among the first `len` arguments.
+fn parse_count(arguments: &Arguments<'_>, len: usize) -> Result<usize, Refused> {
+    match len {
         4 => Ok(DEFAULT_COUNT),
         6 if arguments.is(4, "COUNT") => match usize::try_from(arguments.integer(5)?) {
             Ok(count @ 1..) => Ok(count),
@@ -187,7 +197,8 @@ fn parse_count(arguments: &Arguments<'_>) -> Result<usize, Refused> {
 
 pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let key = arguments.get(1);
-    let max_count = parse_count(arguments)?;
+    let has_details = arguments.len() > 4 && arguments.is(arguments.len() - 1, "DETAILS");
+    let max_count = parse_count(arguments, arguments.len() - usize::from(has_details))?;
     let cursor = match arguments.get(3) {
         text if text == NO_CURSOR.as_bytes() => None,
         text => Some(decode_cell(text).ok_or_else(|| Reply::error("ERR invalid cursor"))?),
@@ -201,6 +212,7 @@ pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) 
         conflicts: Vec::new(),
         contents: Vec::new(),
         max_count,
+        details: has_details.then(|| node.view()),
         bytes: 0,
         next: None,
     };
@@ -221,12 +233,16 @@ pub(super) fn read(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) 
             _ => page.add_cells(kind, from, keys)?,
         }
     }
-    Ok(named([
+    let mut reply = named([
         ("type", Reply::bulk(kinds.first().map_or("none", |kind| type_name(*kind)))),
         ("conflicts", Reply::Array(page.conflicts)),
         ("contents", Reply::Array(page.contents)),
         ("cursor", Reply::bulk(page.next.as_ref().map_or_else(|| NO_CURSOR.to_owned(), encode_cell))),
-    ]))
+    ]);
+    if has_details && let Reply::Map(fields) = &mut reply {
+        fields.push((Reply::bulk("devices"), Reply::Integer(document::has_devices(key, keys)?.into())));
+    }
+    Ok(reply)
 }
 
 /// Returns the conflict of a string for a reply that has its siblings already. Large values are not repeated.

@@ -1,5 +1,6 @@
 //! `DOT.RESOLVE`: keeps one value of a conflict, of a place, or of each conflict of a key.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -46,8 +47,12 @@ pub(super) fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc
     let how = arguments.keyword(2);
     let policy = match (how.as_str(), arguments.len()) {
         ("TYPE", 4) => return keep_named_type(key, &arguments.text(3), keys),
-        ("RESTORE" | "DISMISS", 4) => return resolve_by_id(arguments, keys, node),
-        ("PICK", 6) if arguments.is(4, "CONFLICT") => return resolve_by_id(arguments, keys, node),
+        ("DISMISS", 4) => return resolve_by_id(key, arguments.get(3), &|_| Ok(0), keys, node),
+        ("RESTORE", 4) => return resolve_by_id(key, arguments.get(3), &|_| Ok(1), keys, node),
+        ("PICK", 6) if arguments.is(4, "CONFLICT") => {
+            return resolve_by_id(key, arguments.get(5), &|count| picked(arguments, count), keys, node);
+        }
+        ("PICKS", len @ 5..) if len % 2 == 1 => return resolve_picks(arguments, keys, node).map(Reply::count),
         ("NODE", 4..) => Some(Policy::Nodes(arguments.text(3).split(',').map(str::to_owned).collect())),
         ("LWW", _) => Some(Policy::Latest),
         ("MIN", _) => Some(Policy::Least),
@@ -182,18 +187,30 @@ fn resolve_key(key: &[u8], policy: &Policy, keys: &mut Keys<'_, '_>, node: &Node
     Ok(remaining(most_values))
 }
 
-/// Executes `RESTORE id`, `DISMISS id` and `PICK n CONFLICT id`.
-fn resolve_by_id(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
-    let key = arguments.get(1);
-    let id = arguments.get(arguments.len() - 1);
-    let index_among = |count: usize| match arguments.keyword(2).as_str() {
-        "DISMISS" => Ok(0),
-        "RESTORE" => Ok(1),
-        _ => picked(arguments, count),
-    };
+/// Executes `PICKS n id ..` on a document, and returns how many of those conflicts it still had.
+///
+/// The id of another type's conflict names its cell, so a command for each costs no more than one for all.
+fn resolve_picks(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Result<usize, Refused> {
+    let mut choices = BTreeMap::new();
+    for at in (3..arguments.len()).step_by(2) {
+        let index = usize::try_from(arguments.integer(at)?).ok().and_then(|number| number.checked_sub(1));
+        let index = index.ok_or_else(|| Reply::error("ERR PICKS takes numbers from 1, as DOT.GET lists the values"))?;
+        choices.insert(arguments.text(at + 1), index);
+    }
+    json::conflicts::resolve_by_ids(arguments.get(1), choices, keys, node)
+}
+
+/// Resolves the conflict with this id. `index_among` chooses one of so many values.
+fn resolve_by_id(
+    key: &[u8],
+    id: &[u8],
+    index_among: &dyn Fn(usize) -> Result<usize, Refused>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Done {
     let kinds = kinds_of(key, keys)?;
     if matches!(kinds[..], [] | [CellKind::Document]) {
-        return json::conflicts::resolve_by_id(key, id, &index_among, keys, node);
+        return json::conflicts::resolve_by_id(key, id, index_among, keys, node);
     }
     if kinds.len() > 1 && id.starts_with(TYPES.as_bytes()) {
         let index = index_among(kinds.len())?;
