@@ -14,6 +14,6 @@ module.exports = [
   },
   js.configs.recommended,
   { languageOptions: { sourceType: 'commonjs', globals: globals.node } },
-  { files: ['js/**', '**/*.mjs'], languageOptions: { sourceType: 'module', globals: { ...globals.node, ...globals.browser } } },
+  { files: ['js/**', '**/*.mjs', 'server/src/http/page/*.js'], languageOptions: { sourceType: 'module', globals: { ...globals.node, ...globals.browser } } },
   ...typescript.configs.recommended.map((config) => ({ ...config, files: ['js/**/*.{ts,tsx}'] })),
 ];

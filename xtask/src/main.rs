@@ -83,6 +83,7 @@ fn lint_scripts() -> Outcome {
     run(&mut command("mypy --strict --cache-dir target/mypy laws/adapters/laws.py laws/foreign/pycrdt_map.py"))?;
     run(&mut command("mypy --strict --cache-dir target/mypy benches/chart.py benches/failover_chart.py"))?;
     js::compile("--project js/tsconfig.check.json")?;
+    js::compile("--project server/src/http/page/tsconfig.json")?;
     run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
     run(&mut command("rubocop --lint --disable-pending-cops server/tests server/benches"))
 }

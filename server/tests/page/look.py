@@ -62,6 +62,7 @@ with sync_playwright() as playwright:
     page.locator("#keys button", has_text="bills").click()
     expect(page.locator("#key")).to_contain_text("$ has an element that was removed while it was edited")
     assert page.locator("#key b").count() == 0, "a value became a part of the page"
+    page.locator("summary").click()
     owners = page.locator("#key .scrolls", has=page.locator("[data-label=cells]"))
     assert owners.evaluate("it => it.scrollWidth <= it.clientWidth"), "the table of owners is clipped"
     keep(page, "conflict")

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::device_sync::{TIMEOUT, open, until, url};
 use crate::support::{
     Client, Http, Process, basic, dotted, error_of, in_memory, logged_in, stdout_of, three_nodes, until_synced,
     values_of,
@@ -92,6 +93,56 @@ fn pages_show_each_value_once_while_earlier_ones_are_resolved() {
 }
 
 #[test]
+fn conflicts_of_devices_are_counted_apart_and_resolved_in_one_command() {
+    let node = in_memory(&["--http", "127.0.0.1:0"]);
+    let mut client = node.client();
+    run_all(&mut client, r#"DOT.IMPORT other hash f a b; JSON.SET doc $ {"a":0,"b":0,"c":0}"#);
+    let storage = tempfile::tempdir().unwrap();
+    let (device, document) = open(storage.path(), client::Options::new([url(&node)]), "doc");
+    document.wait_synced(TIMEOUT).unwrap();
+    device.set_online(false);
+    until(|| document.status() == client::Status::Offline);
+    document.edit(|all| all.set(json!({"a": 1, "b": 1, "c": 1}))).unwrap();
+    run_all(&mut client, r#"JSON.SET doc $ {"a":2,"b":2,"c":2}"#);
+    device.set_online(true);
+    document.wait_synced(TIMEOUT).unwrap();
+
+    until_counted(&node, 2);
+    assert!(Http::of(&node).get("/metrics").text().contains("\ndotted_device_conflict_keys 1\n"));
+    let plan = stdout_of(&tool(&node, "--keep least"));
+    assert!(
+        plan.contains("conflicts to resolve: 4") && plan.contains("whose users would no longer be asked: 3"),
+        "{plan}"
+    );
+
+    let id = first_id(&mut client, "doc");
+    for refused in [format!("doc PICKS 3 {id}"), format!("doc PICKS 0 {id}"), format!("other PICKS 1 {id}")] {
+        assert!(
+            client.call_frame(&format!("DOT.RESOLVE {refused}").split(' ').collect::<Vec<_>>()).is_error(),
+            "{refused}"
+        );
+    }
+    assert_eq!(client.run(&format!("DOT.RESOLVE doc PICKS 2 {id} 1 unknown")), "1");
+    client.run("CONFIG RESETSTAT");
+    assert!(stdout_of(&tool(&node, "--matching doc --keep least --yes")).contains("conflicts resolved: 2\n"));
+    assert!(client.run("INFO commandstats").contains("cmdstat_dot.resolve:calls=1,"));
+    until(|| document.value() == json!({"a": 1, "b": 1, "c": 1}));
+
+    run_all(&mut client, r#"JSON.SET doc $ [{"n":0},{"n":1},{"n":2},{"n":3}]"#);
+    until(|| document.value().is_array());
+    device.set_online(false);
+    until(|| document.status() == client::Status::Offline);
+    document.edit(|all| (0..3).try_for_each(|at| all.index(at)?.key("done").set(true))).unwrap();
+    run_all(&mut client, "JSON.DEL doc $[0:3]");
+    device.set_online(true);
+    document.wait_synced(TIMEOUT).unwrap();
+    assert!(client.run("DOT.SHOW doc").contains("(removed)"));
+    let conflicts = client.run("DOT.GET doc CURSOR 0");
+    assert_eq!(client.run(&format!("DOT.RESOLVE doc PICKS 2 {}", values_of(&conflicts, "id").join(" 2 "))), "3");
+    assert_eq!(client.run("JSON.GET doc $[*].n"), "[0,1,2,3]");
+}
+
+#[test]
 fn full_node_resolves_unless_that_adds_a_value() {
     let node = in_memory(&[]);
     let mut client = node.client();
@@ -129,7 +180,10 @@ fn tool_changes_nothing_without_yes_or_if_it_cannot_save() {
     let file = tempfile::NamedTempFile::new().unwrap();
     assert!(!stdout_of(&tool(&node, "--keep least --list")).contains('\x1b'));
     assert!(error_of(&tool(&node, &format!("--keep least --yes --save {}", file.path().display()))).contains("exists"));
-    assert!(stdout_of(&tool(&node, "--keep-node other --yes")).contains("which stay: 1"));
+    assert!(error_of(&tool(&node, "--keep-node other --yes")).contains("no node is called \"other\""));
+    let padded = format!(" {} ", client.info("node"));
+    let output = dotted(&["conflicts", "--node", &node.address, "--keep-node", &padded, "--yes"]);
+    assert!(stdout_of(&output).contains("which stay: 1"));
     let line: Value = serde_json::from_slice(&tool(&node, "--json").stdout).unwrap();
     assert_eq!((&line["db"], &line["values"]), (&json!(3), &json!(["2", "\x1b[2J"])));
 }
@@ -161,7 +215,9 @@ fn conflicts_are_found_after_a_restart_and_resolved_with_a_node_down() {
     run_all(&mut client, "DOT.RESOLVE sketch LWW; DOT.RESOLVE sketch MAX; DOT.RESOLVE stream LWW");
     assert_eq!(client.run("PFCOUNT sketch"), "2");
     assert_eq!(client.run("XRANGE stream - +").matches("1-1").count(), 2);
-    stdout_of(&tool(&b, "--keep-node a --yes"));
+    let output = tool(&b, "--keep-node a --yes");
+    stdout_of(&output);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("warning: this node cannot reach a."));
     assert_eq!(listed(&mut client), ["doc"]);
     run_all(&mut client, "DOT.IMPORT doc set m");
     assert_eq!(values_of(&client.run("DOT.GET doc"), "value"), [r#"{"n":2}"#, "1", "m"]);

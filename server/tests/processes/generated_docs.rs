@@ -17,7 +17,7 @@ const MARK: &str =
 
 /// The columns at which list entries wrap.
 const WRAP_COLUMNS: usize = 120;
-/// The columns that no line may exceed. The row of a table cannot wrap, so what does not fit moves below the table.
+/// The columns that no line may exceed.
 const MAX_COLUMNS: usize = 160;
 
 fn check(page: &str, generated: &str) {
@@ -47,7 +47,7 @@ fn list_entry(depth: usize, text: &str) -> String {
     let mut entry = String::new();
     let mut line = format!("{indent}-");
     // At the start of a line these words would open a list, a quotation or a heading.
-    for unbroken in words.chunk_by(|_, next| ["-", "+", "*", "1.", ">", "#"].contains(next)) {
+    for unbroken in words.chunk_by(|_, next| ["-", "+", "*", "1.", ">", "#", "|"].contains(next)) {
         let unbroken = unbroken.join(" ");
         if columns(&line) + 1 + columns(&unbroken) > WRAP_COLUMNS {
             let _ = writeln!(entry, "{line}");
@@ -58,65 +58,38 @@ fn list_entry(depth: usize, text: &str) -> String {
     format!("{entry}{line}\n")
 }
 
-/// Splits a summary such as `key [path]: returns ..` into its syntax and a sentence.
-fn split_syntax(summary: &str) -> Option<(&str, String)> {
-    let is_sentence = matches!(summary.as_bytes(), [b'A'..=b'Z', b'a'..=b'z', ..]);
-    let (syntax, description) = summary.split_once(": ").filter(|_| !is_sentence)?;
-    let (initial, rest) = description.split_at_checked(1)?;
-    Some((syntax, format!("{}{rest}", initial.to_uppercase())))
-}
-
-/// A command's row in the table of its group, and its entries in the list below that table.
-struct CommandText {
-    row: String,
-    notes: Vec<String>,
-}
-
-/// Describes a command, given its entry in the reply of `COMMAND`.
-fn describe_command(command: &server::command::Command, info: &[Value]) -> CommandText {
-    let name = command.name;
-    let row = |summary: &str| format!("| `{name}` | {} |", prose(summary).replace('|', "\\|"));
-    let mut summary = command.summary.to_owned();
-    let mut notes = Vec::new();
-    if columns(&row(&summary)) > MAX_COLUMNS
-        && let Some((syntax, sentence)) = split_syntax(command.summary)
-    {
-        notes.push(format!("`{name}` takes `{syntax}`."));
-        summary = sentence;
-    }
-    if columns(&row(&summary)) > MAX_COLUMNS {
-        notes.push(format!("`{name}`: {}", prose(&summary)));
-        summary = "See below.".to_owned();
-    }
-    // The name of a subcommand is `command|subcommand`.
-    let subcommand = |sub: &Value| format!("`{}`", sub.items()[0].text()[name.len() + 1..].to_uppercase());
-    let subcommands: Vec<String> = info[9].items().iter().map(subcommand).collect();
-    if !subcommands.is_empty() {
-        notes.push(format!("`{name}` has the subcommands {}.", subcommands.join(", ")));
-    }
-    CommandText { row: row(&summary), notes }
+/// Formats the entry of a command or subcommand.
+fn describe_command(syntax: &str, summary: &str) -> String {
+    list_entry(0, &format!("`{}`: {}", syntax.trim_end(), prose(summary)))
 }
 
 #[test]
 fn the_reference_of_commands_is_current() {
-    let all = in_memory(&[]).client().call_frame(&["COMMAND"]);
-    let mut groups: BTreeMap<&str, BTreeMap<&str, CommandText>> = BTreeMap::new();
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    let all = client.call_frame(&["COMMAND"]);
+    let mut groups: BTreeMap<&str, BTreeMap<&str, String>> = BTreeMap::new();
     for info in all.items().iter().map(Value::items) {
         let command = server::command::find(info[0].text().as_bytes()).expect("a listed command exists");
-        groups.entry(command.group).or_default().insert(command.name, describe_command(command, info));
+        let name = command.name;
+        let mut entries = String::new();
+        if info[9].items().is_empty() {
+            entries = describe_command(&format!("{name} {}", command.syntax), command.summary);
+        } else {
+            // Two lines describe the command, and then two each subcommand.
+            let help = client.call_frame(&[name, "HELP"]);
+            for sub in help.items()[2..].chunks(2).filter(|sub| sub[0].text() != "HELP") {
+                entries += &describe_command(&format!("{name} {}", sub[0].text()), &sub[1].text());
+            }
+        }
+        groups.entry(command.group).or_default().insert(name, entries);
     }
     let mut page = "\n## All commands\n\n".to_owned();
-    page.push_str("`COMMAND INFO name` gives a command's number of arguments and its ACL categories.\n");
+    page.push_str("`[a]` is optional, `(a | b)` is one of several, and `a ..` is one or more. redis-cli shows the same as hints, and after `help`.\n");
+    page.push_str("`HELP` lists a command's subcommands, and `COMMAND INFO name` gives its ACL categories.\n");
     for (group, commands) in groups {
-        let _ = write!(page, "\n### Group {group}\n\n| command | summary |\n|---|---|\n");
-        let mut list = String::new();
-        for text in commands.values() {
-            let _ = writeln!(page, "{}", text.row);
-            list.extend(text.notes.iter().map(|note| list_entry(0, note)));
-        }
-        if !list.is_empty() {
-            let _ = write!(page, "\n{list}");
-        }
+        let _ = write!(page, "\n### Group {group}\n\n");
+        page.extend(commands.into_values());
     }
     check("commands.md", &page);
 }

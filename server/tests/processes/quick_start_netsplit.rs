@@ -5,15 +5,19 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use crate::support::{Client, Process, TIMEOUT, dotted_path, three_free_ports, values_of};
+use crate::show::stable;
+use crate::support::{Client, Process, TIMEOUT, dotted_path, stdout_of, three_free_ports, values_of};
 
-pub(crate) struct Demo(Child);
+pub(crate) struct Demo {
+    process: Child,
+    pub(crate) page_url: String,
+}
 
 impl Drop for Demo {
     fn drop(&mut self) {
         // The nodes follow: their standard input ends.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
         std::thread::sleep(std::time::Duration::from_millis(500));
     }
 }
@@ -23,10 +27,54 @@ pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
     command.args(["demo", "--port", &port.to_string(), "--data"]).arg(data).args(flags);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-    let demo = Demo(child);
-    let ready = lines.map_while(Result::ok).any(|line| line.contains("Ctrl-C stops the nodes"));
-    assert!(ready, "the demo did not start");
-    demo
+    let mut demo = Demo { process: child, page_url: String::new() };
+    for line in lines.map_while(Result::ok) {
+        if let Some((url, _)) = line.strip_prefix("Play a netsplit at ").and_then(|rest| rest.split_once(',')) {
+            url.clone_into(&mut demo.page_url);
+        }
+        if line.contains("Ctrl-C stops the nodes") {
+            return demo;
+        }
+    }
+    panic!("the demo did not start");
+}
+
+#[test]
+#[ignore = "needs Chromium, playwright and redis-cli"]
+fn demo_page_plays_a_netsplit_and_the_page_of_a_node_follows() {
+    let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
+    let demo = start(data.path(), port, &[]);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/demo.py");
+    stdout_of(
+        &Command::new("python3").args([script, &demo.page_url, &port.to_string()]).output().expect("python3 runs"),
+    );
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn readme_transcript_of_a_conflict_has_its_output() {
+    let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
+    let _demo = start(data.path(), port, &[]);
+    let (_, section) = include_str!("../../../README.md").split_once("## See a conflict").unwrap();
+    let transcript = section.split("```").nth(1).unwrap().strip_prefix("console\n$ ").unwrap();
+    for step in transcript.split("\n$ ") {
+        let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
+        let mut command = command.replace("redis-cli", "redis-cli --no-raw");
+        for node in 0..3 {
+            command = command.replace(&format!("-p {}", 7001 + node), &format!("-p {}", port + node));
+        }
+        // The README says that either node of a side may coordinate.
+        let normal = |text: &str| stable(text).replace("via c", "via b");
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let printed = stdout_of(&Command::new("sh").args(["-c", &command]).output().expect("sh runs"));
+            // A loaded machine may merge later than the transcript waits.
+            if normal(&printed) == normal(shown) || !command.contains("DOT.SHOW") || Instant::now() > deadline {
+                assert_eq!(normal(&printed), normal(shown), "{command}");
+                break;
+            }
+        }
+    }
 }
 
 #[test]

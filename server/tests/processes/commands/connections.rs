@@ -244,3 +244,17 @@ fn busy_subscriber_gets_every_message_and_can_still_unsubscribe() {
     }
     assert_eq!(reader.join().unwrap(), (10 * BATCH, true));
 }
+
+#[test]
+fn client_kill_filters_by_age_and_answers_a_client_that_kills_itself() {
+    let node = in_memory(&[]);
+    let (mut old, mut client) = (node.client(), node.client());
+    assert_eq!(client.run("CLIENT KILL MAXAGE 100000"), "0");
+    old.until("CLIENT INFO", |info| !info.contains(" age=0 "));
+    assert_eq!(client.run("CLIENT KILL MAXAGE 1"), "1");
+    assert!(old.is_closed());
+    let id = client.run("CLIENT ID");
+    assert_eq!(client.run(&format!("CLIENT KILL ID {id} SKIPME no")), "1");
+    assert!(client.is_closed());
+    assert!(node.client().run("SYNC").contains("dotted backup"));
+}

@@ -175,3 +175,35 @@ fn regressions_of_lmove_ttl_negative_zero_slowlog_auth_hrandfield_and_sort() {
     assert_eq!(client.run("HRANDFIELD h -5 WITHVALUES").lines().count(), 10);
     assert_eq!(client.run("SORT nothing BY x LIMIT 0 1"), "");
 }
+
+#[test]
+fn small_collections_are_in_the_order_of_redis() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    client.run_all("ZADD z 3 ann 1 cyd 1 bob -inf eve; SADD ids 10 9 -1 100; SADD more 9 10 2; SADD mixed 10 9 01");
+    assert_eq!(client.run("ZSCAN z 0 COUNT 2 NOSCORES"), "0\neve\nbob\ncyd\nann");
+    for read in ["SMEMBERS ids", "SUNION ids ids", "EVAL return(redis.call('SMEMBERS','ids')) 1 ids"] {
+        assert_eq!(client.run(read), "-1\n9\n10\n100", "{read}");
+    }
+    assert_eq!(client.run_all("SINTER ids more; SSCAN ids 0 COUNT 1"), "9 10; 0 -1 9 10 100");
+    assert_eq!(client.run("SMEMBERS mixed"), "01\n10\n9");
+
+    let numbers: Vec<String> = (0..512).map(|number| number.to_string()).collect();
+    client.run(&format!("SADD full {}", numbers.join(" ")));
+    assert_eq!(client.run("SSCAN full 0"), format!("0\n{}", numbers.join("\n")));
+    client.run("SADD full 512");
+    assert_eq!(client.run("SSCAN full 0").lines().count(), 1 + 10);
+}
+
+#[test]
+fn bit_beyond_the_largest_value_names_the_limit() {
+    let node = in_memory(&["--max-value-bytes", "1048576"]);
+    let mut client = node.client();
+    assert_eq!(client.run("SETBIT k 8388607 1"), "0");
+    for write in ["SETBIT k 8388608 1", "BITFIELD k SET u8 8388601 1"] {
+        assert!(
+            client.run(write).ends_with("1048576 bytes (max-value-bytes), so the last offset is 8388607"),
+            "{write}"
+        );
+    }
+}
