@@ -1,138 +1,125 @@
-//! An offline notes app. Devices exchange state through a shared folder, such as a USB stick, a synchronised directory
-//! or a mail attachment. It needs no server or clock, and exchanges can happen in any order.
+//! An offline notes app on [`ReplicatedMap`] and SQLite. It needs no server and no clock, and devices can sync in any order.
 //!
 //! ```text
-//! notes DEVICE-DIR write TITLE TEXT        replace the versions of TITLE on this device
-//! notes DEVICE-DIR show                    print every note, with all concurrent versions
-//! notes DEVICE-DIR remove TITLE            remove the versions of TITLE on this device
-//! notes DEVICE-DIR sync SHARED-DIR         merge the other devices' states and store this device's
+//! notes FILE write TITLE TEXT     replace the versions of a note on this device
+//! notes FILE remove TITLE         remove them
+//! notes FILE show                 print every note, with all concurrent versions
+//! notes FILE sync OTHER-FILE      sync in both directions with another device, such as a USB stick
+//! notes FILE devices              print this device and its peers
+//! notes FILE retire DEVICE        stop keeping removals for a peer
 //! ```
-//! A device's directory has two files. `notes` holds the whole state and is replaced by fsync and rename, so a crash
-//! leaves the old or the new state. `lock` lets one command run at a time.
-//!
-//! Each process that writes uses a fresh UUID as its actor, so restoring or copying a directory never reuses a dot. A
-//! long-running app takes one UUID per start. An app that cannot afford 18 bytes for each can keep a durable counter:
-//! see `causal::Lease`.
+//! A device is one file. A copy of it is a backup, and can also be used as another device.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::ffi::OsStr;
-use std::path::Path;
-use std::{env, fs, io, process};
+use std::time::Duration;
+use std::{env, fs, process};
 
-use causal::{CausalContext, DotFun, DoubleSpentDot, Minter, NodeClock, Siblings, Stripped};
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
+use causal::ReplicatedMap;
+use causal::map::Batch;
+use rusqlite::{Connection, OptionalExtension as _};
 
-type Note = Siblings<Uuid, String>;
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// A device's notes and node clock. Removed notes need no tombstone, because the clock covers their dots.
-#[derive(Default, Serialize, Deserialize)]
-struct Notes {
-    clock: NodeClock<Uuid>,
-    notes: BTreeMap<String, DotFun<Uuid, String>>,
+/// The exclusive mode keeps the lock from the first transaction on, so two processes never have a map of one file.
+const SCHEMA: &str = "
+    BEGIN EXCLUSIVE;
+    PRAGMA locking_mode = EXCLUSIVE;
+    CREATE TABLE IF NOT EXISTS header (id INTEGER PRIMARY KEY CHECK (id = 0), state BLOB NOT NULL);
+    CREATE TABLE IF NOT EXISTS notes (title TEXT PRIMARY KEY, state BLOB NOT NULL);
+    COMMIT;";
+
+struct Device {
+    database: Connection,
+    notes: ReplicatedMap<String, String>,
 }
 
-impl Notes {
-    fn note(&self, title: &str) -> Note {
-        let live = self.notes.get(title).cloned().unwrap_or_default();
-        Stripped::from_parts(live, CausalContext::new()).fill(&self.clock)
+fn load(path: &str) -> Outcome<Device> {
+    let database = Connection::open(path)?;
+    database.busy_timeout(Duration::from_secs(30))?;
+    database.execute_batch(SCHEMA)?;
+    let header: Option<Vec<u8>> = database.query_row("SELECT state FROM header", [], |it| it.get(0)).optional()?;
+    let header = header.map(|bytes| postcard::from_bytes(&bytes)).transpose()?;
+    let mut rows = Vec::new();
+    for stored in database.prepare("SELECT title, state FROM notes")?.query_map([], |it| it.try_into())? {
+        let (title, state): (String, Vec<u8>) = stored?;
+        rows.push((title, postcard::from_bytes(&state)?));
+    }
+    Ok(Device { notes: ReplicatedMap::open(header, rows)?, database })
+}
+
+/// Stores a batch in one transaction. An app can update tables of its own in it too.
+fn save(database: &mut Connection, batch: &Batch<'_, String, String>) -> Outcome {
+    let transaction = database.transaction()?;
+    transaction.execute("REPLACE INTO header VALUES (0, ?1)", [postcard::to_allocvec(batch.header())?])?;
+    for (title, row) in batch.rows() {
+        match row {
+            Some(row) => {
+                transaction.execute("REPLACE INTO notes VALUES (?1, ?2)", (title, postcard::to_allocvec(row)?))?
+            }
+            None => transaction.execute("DELETE FROM notes WHERE title = ?1", [title])?,
+        };
+    }
+    Ok(transaction.commit()?)
+}
+
+impl Device {
+    fn open(path: &str) -> Outcome<Self> {
+        load(path).map_err(|why| format!("{path}: {why}").into())
     }
 
-    fn keep(&mut self, title: String, note: &Note) {
-        match note.is_empty() {
-            true => drop(self.notes.remove(&title)),
-            false => drop(self.notes.insert(title, note.live().clone())),
-        }
-    }
-
-    /// Merges another device's state. If a dot has two payloads, it fails and changes nothing.
-    fn take_in(&mut self, other: &Notes) -> Result<(), DoubleSpentDot<Uuid>> {
-        let titles: BTreeSet<&String> = self.notes.keys().chain(other.notes.keys()).collect();
-        let merged = titles.into_iter().map(|title| {
-            let mut note = self.note(title);
-            note.sync(&other.note(title)).map(|_| (title.clone(), note))
-        });
-        for (title, note) in merged.collect::<Result<Vec<_>, _>>()? {
-            self.keep(title, &note);
-        }
-        self.clock.incorporate_all(&other.clock);
-        Ok(())
+    /// Takes what another device has. Between machines, the clock and the changes are the two messages.
+    fn pull(&mut self, other: &Device) -> Outcome {
+        let changes = other.notes.changes_for(&self.notes.clock());
+        self.notes.receive(&changes)?.store(|batch| save(&mut self.database, batch))
     }
 }
 
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    fs::write(&new, bytes)?;
-    fs::File::open(&new)?.sync_all()?;
-    fs::rename(&new, path)?;
-    path.parent().map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())
+fn sync(one: &str, other: &str) -> Outcome {
+    if fs::canonicalize(one).is_ok_and(|one| fs::canonicalize(other).is_ok_and(|other| one == other)) {
+        return Err("a device cannot sync with itself".into());
+    }
+    // Two syncs that locked their files in opposite orders would wait for each other.
+    let mut first = Device::open(one.min(other))?;
+    let mut second = Device::open(one.max(other))?;
+    first.pull(&second)?;
+    second.pull(&first)?;
+    // It brings no rows, but tells the first what the second has now. So both can truncate their logs.
+    first.pull(&second)
 }
 
-/// Loads the state from a file. A missing file is an empty state; an invalid file is an error.
-fn load(path: &Path) -> Result<Notes, Box<dyn Error>> {
-    let bytes = match fs::read(path) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Notes::default()),
-        read => read?,
+fn run(arguments: &[&str]) -> Outcome {
+    let [path, command @ ..] = arguments else {
+        return Err("usage: notes FILE write|remove|show|sync|devices|retire ...".into());
     };
-    let notes: Notes = serde_json::from_slice(&bytes)?;
-    let live = notes.notes.values().flat_map(DotFun::dots);
-    if live.into_iter().any(|dot| !notes.clock.seen().contains(dot)) {
-        return Err("a note is newer than the clock".into());
+    if let ["sync", other] = command {
+        return sync(path, other);
     }
-    Ok(notes)
-}
-
-fn write(notes: &mut Notes, title: &str, text: &str) -> Result<(), Box<dyn Error>> {
-    let (mut note, mut minter) = (notes.note(title), Minter::once(Uuid::new_v4()));
-    let seen = note.context().clone();
-    notes.clock.incorporate(note.update(&seen, &mut minter, text.to_owned())?);
-    notes.keep(title.to_owned(), &note);
-    Ok(())
-}
-
-/// Merges the states in `shared` and stores this device's there. Reports and skips invalid files, such as partial
-/// copies.
-fn sync(notes: &mut Notes, own: &OsStr, shared: &Path) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(shared)?;
-    for entry in fs::read_dir(shared)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "notes") {
-            match load(&path) {
-                Ok(other) => notes.take_in(&other)?,
-                Err(why) => eprintln!("notes: {} left out: {why}", path.display()),
-            }
-        }
-    }
-    Ok(replace(&shared.join(own).with_extension("notes"), &serde_json::to_vec(notes)?)?)
-}
-
-fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
-    let (directory, command) = arguments.split_first().ok_or("usage: notes DEVICE-DIR write|show|remove|sync ...")?;
-    let directory = Path::new(directory);
-    fs::create_dir_all(directory)?;
-    let lock = fs::File::create(directory.join("lock"))?;
-    lock.lock()?; // until this process ends
-    let file = directory.join("notes");
-    let mut notes = load(&file).map_err(|why| format!("{}: {why}", file.display()))?;
-    match command {
+    let Device { mut database, mut notes } = Device::open(path)?;
+    let store = |batch: &Batch<'_, String, String>| save(&mut database, batch);
+    match *command {
+        ["write", title, text] => notes.put(title.to_owned(), text.to_owned()).store(store)?,
+        ["remove", title] => notes.remove(title.to_owned()).store(store)?,
         ["show"] => {
-            for (title, note) in &notes.notes {
+            for (title, row) in notes.iter() {
                 println!("{title}");
-                note.iter().for_each(|(_, text)| println!("  {text}"));
+                for text in row.values() {
+                    println!("  {text}");
+                }
             }
-            return Ok(());
         }
-        ["write", title, text] => write(&mut notes, title, text)?,
-        ["remove", title] => {
-            let mut note = notes.note(title);
-            note.discard(&note.context().clone());
-            notes.keep((*title).to_owned(), &note);
+        ["devices"] => {
+            println!("{} (this device)", notes.device());
+            for peer in notes.peers() {
+                println!("{peer}");
+            }
         }
-        ["sync", shared] => sync(&mut notes, directory.file_name().unwrap_or(OsStr::new("device")), Path::new(shared))?,
-        other => return Err(format!("no such command: {}", other.join(" ")).into()),
+        ["retire", name] => {
+            let peer = notes.peers().find(|peer| peer.to_string() == name).ok_or(format!("no such peer: {name}"))?;
+            notes.retire(peer).store(store)?;
+        }
+        _ => return Err(format!("no such command: {}", command.join(" ")).into()),
     }
-    Ok(replace(&file, &serde_json::to_vec_pretty(&notes)?)?)
+    Ok(())
 }
 
 fn main() {

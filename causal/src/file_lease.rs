@@ -14,10 +14,15 @@ const HEADER: [u8; 4] = *b"dls\x01";
 
 /// A [`Lease`] in an [`OwnedFile`]. It keeps its random actor from start to start, and takes a new one if the file is a
 /// copy or a restored backup. See [`Minter::in_file`].
+///
+/// When it is dropped, it gives back the counters that its minter has not used.
 #[derive(Debug)]
 pub struct FileLease {
     file: OwnedFile,
     actor: ActorId,
+    /// The last counter that a minter has taken from the stored block.
+    minted: Option<u64>,
+    through: u64,
 }
 
 impl FileLease {
@@ -26,14 +31,25 @@ impl FileLease {
     /// # Errors
     /// Those of [`OwnedFile::open`].
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
-        Ok(Self { file: OwnedFile::open(path)?, actor: ActorId::default() })
+        Ok(Self { file: OwnedFile::open(path)?, actor: ActorId::default(), minted: None, through: 0 })
     }
 
     fn store(&mut self, actor: ActorId, through: u64) -> io::Result<()> {
         let body = [&HEADER[..], &actor.0.to_be_bytes(), &through.to_be_bytes()].concat();
         self.file.replace(&[&body[..], &crc32fast::hash(&body).to_be_bytes()].concat())?;
-        self.actor = actor;
+        (self.actor, self.minted, self.through) = (actor, None, through);
         Ok(())
+    }
+}
+
+impl Drop for FileLease {
+    fn drop(&mut self) {
+        if let Some(minted) = self.minted
+            && minted < self.through
+        {
+            // If this fails, the block stays leased, which only leaves a gap.
+            let _ = self.store(self.actor, minted);
+        }
     }
 }
 
@@ -65,6 +81,10 @@ impl Lease<ActorId> for FileLease {
 
     fn renew(&mut self) -> io::Result<ActorId> {
         self.store(ActorId::random()?, 0).map(|()| self.actor)
+    }
+
+    fn note_minted(&mut self, counter: u64) {
+        self.minted = Some(counter);
     }
 }
 
@@ -108,6 +128,21 @@ mod tests {
         assert!(first.actor == second.actor && first.counter < second.counter);
         copy(&backup, &folder);
         assert!([&folder, &backup].into_iter().all(|it| mint(it).actor != first.actor));
+    }
+
+    #[test]
+    fn a_clean_stop_leaves_no_gap_and_a_crash_skips_the_block() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("lease");
+        let mut counters = alloc::vec::Vec::new();
+        for mints in [1, 0, 3, 2] {
+            let mut minter = Minter::in_file(&path).unwrap().with_block(2);
+            counters.extend((0..mints).map(|_| minter.mint().unwrap().counter));
+        }
+        assert_eq!(counters, [1, 2, 3, 4, 5, 6]);
+        let mut minter = Minter::in_file(&path).unwrap();
+        minter.mint().unwrap();
+        assert_eq!(decode(&fs::read(&path).unwrap()).unwrap().through, 1_006);
     }
 
     #[test]

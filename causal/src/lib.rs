@@ -1,5 +1,7 @@
 //! Causality tracking for replicated data: dots, version vectors, causal contexts and DVV sets.
 //!
+//! To sync the data of an offline app, start with [`ReplicatedMap`]. The other types are its parts, for designs of your own.
+//!
 //! # Overview
 //!
 //! When two clients write the same key concurrently, ordering the writes by wall clock loses one of them. This crate
@@ -74,6 +76,7 @@ mod file_lease;
 mod hlc;
 mod incarnation;
 mod interval_set;
+pub mod map;
 mod minter;
 mod node_clock;
 #[cfg(feature = "std")]
@@ -102,6 +105,7 @@ pub use file_lease::FileLease;
 pub use hlc::{FarFuture, Hlc, HybridClock};
 pub use incarnation::Incarnation;
 pub use interval_set::{IntervalSet, Run};
+pub use map::ReplicatedMap;
 pub use minter::{Lease, Leased, MintError, Minter, NoSuccessor, Once};
 pub use node_clock::{NodeClock, Stripped};
 #[cfg(feature = "std")]

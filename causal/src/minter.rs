@@ -22,6 +22,9 @@ use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 ///
 /// Only one process may use a lease at a time; two would mint the same dots.
 /// With the `std` feature, `FileLease` is one.
+///
+/// A lease in the app's database is restored with its backups, and then mints used dots again. Open it with
+/// [`Minter::open_anew`], or use a [`ReplicatedMap`](crate::ReplicatedMap), which needs no lease.
 pub trait Lease<A> {
     /// The storage error.
     type Error;
@@ -45,6 +48,11 @@ pub trait Lease<A> {
     /// # Errors
     /// A storage error. The minter keeps its actor.
     fn renew(&mut self) -> Result<A, Self::Error>;
+
+    /// Is told each counter that is minted. A lease that stores the last one when it is dropped leaves no gap in clocks.
+    fn note_minted(&mut self, counter: u64) {
+        let _ = counter;
+    }
 }
 
 /// The state that a [`Lease`] stores.
@@ -110,7 +118,7 @@ impl<A: Actor> Minter<A, Once<A>> {
 
 impl<A: Actor, L: Lease<A>> Minter<A, L> {
     /// The default number of dots leased at once; see [`Self::with_block`]. A crash leaves at most this many unused, as
-    /// one gap that takes a few bytes.
+    /// one gap that takes a few bytes in every clock. An app that is usually killed, as on a phone, should use a block of 1.
     pub const DEFAULT_BLOCK: u64 = 1_000;
 
     /// Opens a minter that continues after the last leased counter.
@@ -186,6 +194,7 @@ impl<A: Actor, L: Lease<A>> Minter<A, L> {
             self.through = through;
         }
         self.minted += 1;
+        self.lease.note_minted(self.minted);
         Ok(Dot { actor: self.actor.clone(), counter: self.minted })
     }
 

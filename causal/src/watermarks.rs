@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use crate::{Actor, CausalContext, NodeClock};
 
-/// The dots that each member of a fixed group is known to have stored durably.
+/// The dots that each member of a group is known to have stored durably.
 ///
 /// ```
 /// use causal::{Dot, NodeClock, Watermarks};
@@ -19,9 +19,17 @@ use crate::{Actor, CausalContext, NodeClock};
 /// known.advance(&"laptop", &clock(&[1, 3]));
 /// assert!(known.stable_cut().contains(&Dot::new("a", 3)));
 /// assert!(!known.stable_cut().contains(&Dot::new("a", 2)));
+/// known.remove_member(&"laptop");
+/// assert!(known.stable_cut().contains(&Dot::new("a", 2)));
+/// known.add_member("tablet");
+/// assert!(known.stable_cut().seen().is_empty());         // until the tablet reports its clock
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
+#[cfg_attr(feature = "serde", serde(bound(serialize = "M: serde::Serialize, A: crate::ActorBytes")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "M: Ord + serde::Deserialize<'de>, A: crate::ActorBytes")))]
 pub struct Watermarks<M, A> {
+    #[cfg_attr(feature = "serde", serde(with = "crate::serde_form::pairs"))]
     known: BTreeMap<M, CausalContext<A>>,
 }
 
@@ -30,6 +38,32 @@ impl<M: Ord, A: Actor> Watermarks<M, A> {
     #[must_use]
     pub fn new(members: impl IntoIterator<Item = M>) -> Self {
         Self { known: members.into_iter().map(|member| (member, CausalContext::new())).collect() }
+    }
+
+    /// Adds a member with an empty clock, and returns whether it is new.
+    ///
+    /// An earlier cut has dots that the member lacks. If their history is discarded, it must first get a whole state.
+    pub fn add_member(&mut self, member: M) -> bool {
+        let count = self.known.len();
+        self.known.entry(member).or_default();
+        self.known.len() > count
+    }
+
+    /// Removes a member, so that the cut no longer waits for it. Returns whether it was one.
+    pub fn remove_member(&mut self, member: &M) -> bool {
+        self.known.remove(member).is_some()
+    }
+
+    /// Iterates over the members in ascending order.
+    pub fn members(&self) -> impl ExactSizeIterator<Item = &M> {
+        self.known.keys()
+    }
+
+    /// Removes dots from the clocks of all members.
+    pub(crate) fn forget(&mut self, dots: &CausalContext<A>) {
+        for known in self.known.values_mut() {
+            *known = known.minus(dots);
+        }
     }
 
     /// Records a member's clock, and returns `false` if `member` is not in the group. Clocks are merged, so a stale

@@ -2,9 +2,11 @@
 
 #[cfg(all(feature = "serde", feature = "uuid", feature = "hmac"))]
 mod formats;
+#[cfg(feature = "serde")]
+mod map;
 #[cfg(feature = "token")]
 mod models;
-#[cfg(all(feature = "serde", feature = "uuid"))]
+#[cfg(all(feature = "serde", feature = "std"))]
 mod notes;
 mod papers;
 mod resolution;

@@ -1,4 +1,4 @@
-//! The example `notes`, as its readers run it: devices as separate processes that share nothing but a folder.
+//! The example `notes`, as its readers run it: each command is a process, and each device an SQLite file.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::path::{Path, PathBuf};
@@ -25,8 +25,7 @@ impl World {
     }
 
     fn copy(&self, from: &str, to: &str) {
-        std::fs::create_dir_all(self.path(to)).unwrap();
-        std::fs::copy(self.path(from).join("notes"), self.path(to).join("notes")).unwrap();
+        std::fs::copy(self.path(from), self.path(to)).unwrap();
     }
 }
 
@@ -120,28 +119,27 @@ fn concurrent_commands_on_one_device_lose_no_write() {
 }
 
 #[test]
-fn a_crash_before_the_rename_leaves_the_state_as_it_was() {
+fn retired_device_that_returns_brings_its_own_notes_and_no_removed_one() {
     let world = World::new();
     world.notes("phone", &["write", "a", "1"]);
-    std::fs::write(world.path("phone/notes.new"), "{\"clock\":\"half").unwrap();
-    assert_eq!(world.notes("phone", &["show"]), "a\n  1\n");
-    world.notes("phone", &["write", "b", "2"]);
-    assert_eq!(world.notes("phone", &["show"]), "a\n  1\nb\n  2\n");
+    world.notes("phone", &["sync", "tablet"]);
+    world.notes("tablet", &["write", "b", "2"]);
+    world.notes("phone", &["remove", "a"]);
+    let devices = world.notes("phone", &["devices"]);
+    assert_eq!(world.notes("phone", &["retire", devices.lines().nth(1).unwrap()]), "");
+    assert_eq!(world.notes("phone", &["devices"]).lines().count(), 1);
+    world.notes("phone", &["sync", "tablet"]);
+    assert_eq!([world.notes("phone", &["show"]), world.notes("tablet", &["show"])], ["b\n  2\n"; 2]);
 }
 
 #[test]
-fn damaged_files_and_unknown_commands_are_reported() {
+fn damaged_files_and_wrong_commands_are_reported() {
     let world = World::new();
     assert!(world.notes("phone", &["wirte", "a", "1"]).contains("no such command: wirte a 1"));
     world.notes("phone", &["write", "a", "1"]);
-    std::fs::create_dir_all(world.path("stick")).unwrap();
-    std::fs::write(world.path("stick/laptop.notes"), "{").unwrap();
-    let told = world.notes("phone", &["sync", "stick"]);
-    assert!(told.contains("laptop.notes left out"), "{told}");
-    let state = std::fs::read_to_string(world.path("phone/notes")).unwrap();
-    let clock = state.find("\"clock\": \"").unwrap() + "\"clock\": \"".len();
-    let nothing_seen = format!("{}EQ{}", &state[..clock], &state[clock + state[clock..].find('"').unwrap()..]);
-    std::fs::write(world.path("phone/notes"), nothing_seen).unwrap();
-    let told = world.notes("phone", &["show"]);
-    assert!(told.starts_with("notes: phone/notes: a note is newer than the clock"), "{told}");
+    assert!(world.notes("phone", &["sync", "./phone"]).contains("cannot sync with itself"));
+    std::fs::write(world.path("stick"), "a text file, and no database").unwrap();
+    assert!(world.notes("phone", &["sync", "stick"]).starts_with("notes: stick: file is not a database"));
+    rusqlite::Connection::open(world.path("phone")).unwrap().execute("DELETE FROM notes", []).unwrap();
+    assert!(world.notes("phone", &["show"]).starts_with("notes: phone: the rows are not those that were stored"));
 }

@@ -5,7 +5,7 @@ use core::alloc::{GlobalAlloc, Layout};
 use core::panic::PanicInfo;
 use core::sync::atomic::{AtomicUsize, Ordering};
 
-use causal::{CausalContext, Minter, Siblings, Token};
+use causal::{ActorId, CausalContext, Minter, ReplicatedMap, Siblings, Token};
 
 /// Hands out a fixed buffer from front to back and takes nothing back.
 struct Bump;
@@ -48,4 +48,12 @@ pub extern "C" fn token_characters(device: u64) -> usize {
         Ok(token) if token.context == *place.context() => text.len(),
         _ => 0,
     }
+}
+
+/// The number of rows that a map sends to a new device after one write.
+#[unsafe(no_mangle)]
+pub extern "C" fn rows_sent(random: u64) -> usize {
+    let Ok(mut map) = ReplicatedMap::open_with(ActorId(random), None, []) else { return 0 };
+    map.put(1_u8, 7_u32).commit();
+    map.changes_for(&causal::map::Clock::default()).len()
 }

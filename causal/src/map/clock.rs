@@ -1,0 +1,90 @@
+//! [`Clock`], the dots of a map in the form in which they are sent.
+//!
+//! Each start is a writer, so the dots themselves would grow with the age of an app. Every peer has those of a device's old starts,
+//! and they no longer change. So they are sent as a *fold*: a hash, which the peer compares with that of its own dots.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::map::writer::{self, Writer};
+use crate::{ActorId, CausalContext, Dot};
+
+/// Tells a peer which changes a device has. Its size depends on the number of devices, and on the starts that a peer has missed.
+///
+/// The default is the clock of a new device. The changes for it have all rows, and any device can receive them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Clock {
+    folds: Vec<Fold>,
+    /// The dots outside the folds.
+    recent: CausalContext<Writer>,
+}
+
+/// The dots of one device's starts before a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+struct Fold {
+    device: ActorId,
+    before: u64,
+    hash: u64,
+}
+
+/// For some devices, the first start that is not folded.
+pub(super) type Boundaries = BTreeMap<ActorId, u64>;
+
+/// A clock, as far as it can be read with a device's own dots.
+pub(super) struct Unfolded {
+    /// The clock's owner has at least these.
+    pub(super) dots: CausalContext<Writer>,
+    /// The folds that matched.
+    pub(super) boundaries: Boundaries,
+    /// Whether all did.
+    pub(super) is_exact: bool,
+}
+
+/// Returns the dots before the boundaries.
+fn before(boundaries: &Boundaries, dots: &CausalContext<Writer>) -> CausalContext<Writer> {
+    let mut old = CausalContext::new();
+    for (writer, run) in dots.runs() {
+        if boundaries.get(&writer.device).is_some_and(|boundary| writer.start < *boundary) {
+            old.insert_run(*writer, run);
+        }
+    }
+    old
+}
+
+/// Returns the hash of each device's dots. A writer's dots have no gap, so the last stands for all.
+fn hashes(dots: &CausalContext<Writer>) -> BTreeMap<ActorId, u64> {
+    let mut hashes = BTreeMap::new();
+    for (writer, counters) in dots.iter() {
+        *hashes.entry(writer.device).or_default() ^= writer::hash(&Dot::new(*writer, counters.max()));
+    }
+    hashes
+}
+
+impl Clock {
+    pub(super) fn fold(dots: &CausalContext<Writer>, boundaries: &Boundaries) -> Self {
+        let old = before(boundaries, dots);
+        let mut folds = Vec::new();
+        for (device, hash) in hashes(&old) {
+            folds.push(Fold { device, before: boundaries[&device], hash });
+        }
+        Self { folds, recent: dots.minus(&old) }
+    }
+
+    pub(super) fn unfold(&self, own: &CausalContext<Writer>) -> Unfolded {
+        let mut boundaries: Boundaries = self.folds.iter().map(|fold| (fold.device, fold.before)).collect();
+        let own_hashes = hashes(&before(&boundaries, own));
+        let mut is_exact = true;
+        for fold in &self.folds {
+            // One side is new or restored, or has writes of a copy that the other lacks.
+            if own_hashes.get(&fold.device) != Some(&fold.hash) {
+                boundaries.remove(&fold.device);
+                is_exact = false;
+            }
+        }
+        let mut dots = before(&boundaries, own);
+        dots.union(&self.recent);
+        Unfolded { dots, boundaries, is_exact }
+    }
+}

@@ -1,0 +1,145 @@
+//! The sync of two maps: one sends its [`Clock`], and the other answers with [`Changes`].
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use crate::map::clock::Boundaries;
+use crate::map::{Batch, Clock, MapError, ReplicatedMap, Row, Writer};
+use crate::{ActorId, CausalContext};
+
+/// The answer to a [`Clock`]: all that its owner lacks. It may be lost, come late or come twice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Changes<K, V> {
+    sender: ActorId,
+    /// The sender's dots, which are the causal context of every row.
+    clock: Clock,
+    scope: Scope,
+    rows: Vec<(K, Row<V>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+enum Scope {
+    /// The rows with these dots. The receiver must have the sender's other dots.
+    News(CausalContext<Writer>),
+    /// All rows, since the receiver lacks dots that the sender has truncated. These are the dots that it has not.
+    All(CausalContext<Writer>),
+}
+
+impl<K, V> Changes<K, V> {
+    /// Returns the number of rows.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Returns whether there are no rows. Receive the changes even then: they may remove keys, and they let the log be truncated.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Checks that each dot is one of the sender's, and that no dot and no key comes twice.
+    fn checked_rows(&self, sent: &CausalContext<Writer>) -> Result<BTreeMap<&K, &Row<V>>, MapError>
+    where
+        K: Ord,
+    {
+        let mut rows = BTreeMap::new();
+        let mut dots = BTreeSet::new();
+        for (key, row) in &self.rows {
+            if rows.insert(key, row).is_some() {
+                return Err(MapError::Malformed);
+            }
+            for dot in row.dots() {
+                if !sent.contains(&dot) || !dots.insert(dot) {
+                    return Err(MapError::Malformed);
+                }
+            }
+        }
+        Ok(rows)
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
+    /// Returns the clock to send to a peer, which answers with [`Self::changes_for`].
+    #[must_use]
+    pub fn clock(&self) -> Clock {
+        let mut boundaries = Boundaries::new();
+        // A peer that has a dot of a writer has the writers before it too.
+        for (writer, _) in self.header.clock.minus(&self.header.logged).iter() {
+            boundaries.insert(writer.device, writer.start);
+        }
+        Clock::fold(&self.header.clock, &boundaries)
+    }
+
+    /// Returns what the device with this clock lacks: the rows that have changed, or all rows if the log no longer tells which.
+    #[must_use]
+    pub fn changes_for(&self, clock: &Clock) -> Changes<K, V> {
+        let header = &self.header;
+        let theirs = clock.unfold(&header.clock);
+        let news = header.clock.minus(&theirs.dots);
+        let (keys, scope) = if header.logged.covers(&news) {
+            (self.keys_with(&news), Scope::News(news))
+        } else {
+            (self.rows.keys().collect(), Scope::All(header.logged.clone()))
+        };
+        let rows = keys.into_iter().map(|key| (key.clone(), self.rows[key].clone())).collect();
+        Changes { sender: header.device, clock: Clock::fold(&header.clock, &theirs.boundaries), scope, rows }
+    }
+
+    /// Merges a peer's answer to this device's [clock](Self::clock). For a sync in both directions, each device does that.
+    ///
+    /// # Errors
+    /// [`MapError::OtherClock`], [`MapError::Malformed`] or [`MapError::DoubleSpent`]. Nothing is changed then.
+    pub fn receive(&mut self, changes: &Changes<K, V>) -> Result<Batch<'_, K, V>, MapError>
+    where
+        V: PartialEq,
+    {
+        let own = &self.header.clock;
+        let sent = changes.clock.unfold(own);
+        if !sent.is_exact {
+            return Err(MapError::OtherClock);
+        }
+        let sent = sent.dots;
+        let received = changes.checked_rows(&sent)?;
+        let mut keys: BTreeSet<&K> = received.keys().copied().collect();
+        let logged_there = match &changes.scope {
+            Scope::News(news) if !own.covers(&sent.minus(news)) => return Err(MapError::OtherClock),
+            Scope::News(news) => news,
+            Scope::All(logged) => {
+                keys.extend(self.rows.keys());
+                logged
+            }
+        };
+
+        let mut rows = BTreeMap::new();
+        let no_row = Row::default();
+        for key in keys {
+            let theirs = received.get(key).copied().unwrap_or(&no_row);
+            let mut row = self.rows.get(key).cloned().unwrap_or_default();
+            let outcome = row.values.join(own, &theirs.values, &sent).map_err(MapError::DoubleSpent)?;
+            let mut has_changed = outcome.changed();
+            // Our own removals stay, although the sender may have truncated them: our other peers may lack them.
+            for dot in theirs.removals.dots() {
+                if !own.contains(dot) {
+                    row.removals.insert(*dot, ());
+                    has_changed = true;
+                }
+            }
+            if has_changed {
+                rows.insert(key.clone(), row);
+            }
+        }
+
+        let mut header = self.header.clone();
+        header.logged.union(&sent.minus(own).intersection(logged_there));
+        header.clock.union(&sent);
+        // A device without dots may have stored nothing, and then has another id at its next start.
+        if !sent.is_empty() && changes.sender != header.device {
+            header.note_peer(changes.sender, &sent);
+            header.truncate_stable();
+        }
+        Ok(Batch::new(self, header, rows))
+    }
+}
