@@ -1,10 +1,45 @@
-//! A property-test harness for types that are built on dot stores, and for others that have both states and deltas
-//! ([`Subject`]). The crate `laws` tests any type, also one that has only operations, and in any language.
+//! Property tests for types that are built on dot stores, with the harness of the crate [`laws`](::laws).
 //!
-//! You provide the type, its commands and, optionally, a specification: the expected value as a function of the visible
-//! events. The harness runs replicas through random schedules and through all short ones. Schedules contain edits,
-//! lost, duplicated and reordered deltas, merges of old and new states, and crashes that lose the latest changes. It
-//! checks that:
+//! Implement [`Tested`] for your type, and run its [`laws`](Tested::laws). A failure is shrunk, and printed as a diagram with
+//! the call that replays it. That crate's README has the specifications, the options, and the shapes of runs.
+//!
+//! ```
+//! use crdt::laws::Tested;
+//! use crdt::prelude::*;
+//! use laws::spec::FromArbitrary;
+//!
+//! #[derive(Clone, Debug, Default, PartialEq, Crdt)]
+//! struct Poll {
+//!     voters: AwSet<u8>,
+//!     votes: Counter,
+//!     unknown: Unknown,
+//! }
+//!
+//! impl Tested for Poll {
+//!     type Spec = FromArbitrary<u8, (usize, i64)>;
+//!     fn edit(poll: &mut Edit<'_, Self>, voter: &u8) -> Result<(), EditError> {
+//!         poll.voters().add(voter % 3)?;
+//!         poll.votes().add(1)
+//!     }
+//!     fn read(&self) -> (usize, i64) {
+//!         (self.voters.len(), self.votes.value())
+//!     }
+//! }
+//!
+//! Poll::laws().runs(50).run();
+//!
+//! // Two devices can count one voter twice, so this does not hold.
+//! let once = Poll::laws().invariant(|poll| match poll.read() {
+//!     (voters, votes) if votes > voters as i64 => Err(format!("{voters} voters have {votes} votes")),
+//!     _ => Ok(()),
+//! });
+//! assert!(once.try_run().is_err());
+//! ```
+//!
+//! # Commands and values without serde
+//!
+//! [`check`] runs the same schedules and the same shrinking on a [`Specified`] type or any [`Subject`], whose actor is a [`Site`].
+//! Its runs have three replicas and a few dozen edits at most. It checks that:
 //!
 //! 1. merging is commutative, associative and idempotent *on the states reached*, and an edit's delta has exactly the
 //!    effect of the edit;
@@ -14,12 +49,6 @@
 //! 5. encoding round-trips, and equal states have equal bytes ([`Sent`], for types with an encoding);
 //! 6. once every event is delivered, a context is one interval of counters per actor;
 //! 7. all of this also holds inside maps and nested maps, with no extra code ([`Nested`]).
-//!
-//! The short schedules have four steps (set `CRDT_LAWS_STEPS` for more) and two replicas, and cover three pairs of
-//! commands. The harness does not check the cost of operations.
-//!
-//! A failure or panic is shrunk to the fewest steps, replicas and values, and printed as a space-time diagram with
-//! instructions to reproduce it.
 //!
 //! ```should_panic
 //! use causal::{Actor, DotFun};
@@ -58,7 +87,6 @@
 mod composite;
 mod editor;
 mod erased;
-mod exhaustive;
 mod failure;
 #[cfg(feature = "json")]
 mod json;
@@ -69,6 +97,8 @@ mod run;
 mod schedule;
 mod sent;
 mod sequence;
+mod state;
+mod tested;
 mod typed;
 pub mod types;
 
@@ -79,7 +109,7 @@ use std::rc::Rc;
 use causal::Hlc;
 pub use quickcheck::{Arbitrary, Gen};
 
-use erased::{AnySubject, Command, Pool};
+use erased::{AnySubject, Command, Pool, State};
 use run::Violation;
 
 pub use composite::Writing as DocumentWriting;
@@ -93,7 +123,11 @@ pub use nested::{In, Nested};
 pub use schedule::{Mode, Step};
 pub use sent::Sent;
 pub use sequence::{Change, Editing};
+pub use tested::{Tested, TestedReplica};
 pub use typed::{Specified, Typed};
+
+/// The first schedules are short, and even a check that asks for no runs has them.
+const MIN_RUNS: u64 = 48;
 
 /// One incarnation of a replica. It is the actor type of every type under test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -240,7 +274,7 @@ impl<'a, C> Visible<'a, C> {
     }
 }
 
-/// Checks the laws on `runs` random schedules and on all short ones.
+/// Checks the laws on `runs` random schedules, and at least 48.
 ///
 /// In a failure's diagram, `>` marks the replica that changed and `~` the source of the update.
 ///
@@ -253,8 +287,7 @@ pub fn check<T: Subject>(mode: Mode, runs: u64) {
     if let Some(failure) = find::<T>(mode, runs) {
         panic!("{failure}");
     }
-    let is_anything_accepted = exhaustive::is_anything_accepted(&Pool::<T>::new());
-    assert!(is_anything_accepted, "a new replica rejects every command, so nothing was checked");
+    assert!(is_anything_accepted(&Pool::<T>::new()), "a new replica rejects every command, so nothing was checked");
 }
 
 /// Returns a shrunk failing schedule, if one is found. Use it in tests that expect a failure.
@@ -280,17 +313,22 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a CRDT_LAWS_* number"))
 }
 
-/// Runs the random schedules, and then all short ones.
+/// Returns whether a new replica accepts any command. If not, no schedule has an event.
+fn is_anything_accepted(subject: &dyn AnySubject) -> bool {
+    let mut generator = Gen::from_size_and_seed(4, 1);
+    (0..200).any(|_| State::start(subject, Site::default()).run(0, &subject.arbitrary(&mut generator)).is_some())
+}
+
 fn search(subject: &dyn AnySubject, mode: Mode, runs: u64) -> Option<Violation> {
     if let Some(seed) = number("CRDT_LAWS_SEED") {
         return try_seed(subject, mode, seed);
     }
-    for seed in 0..number("CRDT_LAWS_RUNS").unwrap_or(runs) {
+    for seed in 0..number("CRDT_LAWS_RUNS").unwrap_or(runs.max(MIN_RUNS)) {
         if let Some(violation) = try_seed(subject, mode, seed) {
             return Some(violation);
         }
     }
-    exhaustive::find(subject, mode)
+    None
 }
 
 fn try_seed(subject: &dyn AnySubject, mode: Mode, seed: u64) -> Option<Violation> {

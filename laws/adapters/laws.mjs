@@ -3,7 +3,7 @@ import { Console } from "node:console";
 import { createInterface } from "node:readline";
 import { deserialize, serialize } from "node:v8";
 
-const OPTIONAL = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock", "join_updates"];
+const OPTIONAL = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock", "join_updates", "gc_report", "collect_garbage"];
 
 /** Return it from `edit` to skip a command. */
 export const REJECTED = Symbol("rejected");

@@ -4,7 +4,10 @@ import pickle
 import sys
 from typing import Any
 
-OPTIONAL = ("apply", "state", "merge", "save", "load", "compact", "undo", "size", "set_wall_clock", "join_updates")
+OPTIONAL = (
+    "apply", "state", "merge", "save", "load", "compact", "undo", "size",
+    "set_wall_clock", "join_updates", "gc_report", "collect_garbage",
+)
 
 
 class Rejected(Exception):

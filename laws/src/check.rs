@@ -1,5 +1,8 @@
 //! [`Check`], which tests a Rust type.
 
+use std::any::Any;
+
+use crate::diagram::name;
 use crate::engine::guarded;
 use crate::search::{Bound, Error, Search, Settings, options_off};
 use crate::spec::Spec;
@@ -38,8 +41,20 @@ type Apply<R> = Box<dyn Fn(&mut R, &<R as Replica>::Update)>;
 type Send<R> = Box<dyn Fn(&R) -> State<R>>;
 type State<R> = Box<dyn Fn(&mut R)>;
 type Reload<R> = Box<dyn Fn(u8, &R) -> R>;
+/// Takes a replica's backup, as the function that restores it with an id and an incarnation.
+type BackUp<R> = Box<dyn Fn(&R) -> Backup<R>>;
+type Backup<R> = Box<dyn Fn(u8, u8) -> R>;
+type Invariant<R> = fn(&R) -> Result<(), String>;
 type Join<U> = fn(&U, &U) -> U;
 type Undo<R> = fn(&mut R) -> Option<<R as Replica>::Update>;
+
+/// The garbage collection of a type, whose reports have a type of their own.
+struct Collector<R> {
+    report: Box<dyn Fn(&R) -> Report>,
+    collect: Collect<R>,
+}
+type Report = Box<dyn Any>;
+type Collect<R> = Box<dyn Fn(&mut R, &[Report])>;
 
 /// The test of a type: its capabilities, and the settings of the search. It needs updates, states or both.
 #[must_use = "nothing is checked before `run`"]
@@ -54,6 +69,12 @@ pub struct Check<R: Replica> {
     undo: Option<Undo<R>>,
     size: Option<fn(&R) -> usize>,
     set_clock: Option<fn(&mut R, u64)>,
+    collector: Option<Collector<R>>,
+    /// The last report of each replica.
+    reports: Vec<Report>,
+    back_up: Option<BackUp<R>>,
+    invariants: Vec<Invariant<R>>,
+    canonical_state: Option<fn(&R) -> Vec<u8>>,
 }
 
 impl<R: Replica> std::fmt::Debug for Check<R> {
@@ -72,7 +93,24 @@ impl<R: Replica> Check<R> {
     /// Starts a test without capabilities.
     pub fn new() -> Self {
         let (replicas, settings, apply, send, reload, compact, undo, size, set_clock) = Default::default();
-        Self { replicas, settings, apply, join: None, send, reload, compact, undo, size, set_clock }
+        let (join, collector, reports, back_up, invariants, canonical_state) = Default::default();
+        Self {
+            replicas,
+            settings,
+            apply,
+            join,
+            send,
+            reload,
+            compact,
+            undo,
+            size,
+            set_clock,
+            collector,
+            reports,
+            back_up,
+            invariants,
+            canonical_state,
+        }
     }
 
     /// Sends each edit's operation or delta to the other replicas, with these guarantees.
@@ -113,8 +151,45 @@ impl<R: Replica> Check<R> {
         Self { compact: Some(compact), ..self }
     }
 
-    /// Undoes the last edit of a replica. `undo` returns `None` if there is none. Right after an edit it must restore the
-    /// value; after any undo, replicas need only converge.
+    /// Collects garbage at any time, also while updates and states are on their way. It must keep the value, and must not change
+    /// what later deliveries do.
+    ///
+    /// `report` returns what a replica tells the others, such as its version vector, or `()`. `collect` gets the last report of
+    /// each replica, by id. Its own is current. The others may be old, or may overtake their senders' updates.
+    pub fn garbage_collection<T: 'static>(self, report: fn(&R) -> T, collect: fn(&mut R, &[&T])) -> Self {
+        let collect = move |replica: &mut R, reports: &[Report]| {
+            let reports: Vec<&T> = reports.iter().filter_map(|report| report.downcast_ref()).collect();
+            collect(replica, &reports);
+        };
+        let collector = Collector { report: Box::new(move |it| Box::new(report(it))), collect: Box::new(collect) };
+        Self { collector: Some(collector), ..self }
+    }
+
+    /// Rolls replicas back by a few steps, as a crash before a write or a restored backup does. Others may have the lost edits.
+    ///
+    /// `restore` gets the replica's id, and the number of its restores in this run, from which it can make a new actor.
+    pub fn crashes<T: 'static>(self, save: fn(&R) -> T, restore: fn(u8, u8, &T) -> R) -> Self {
+        let back_up = move |replica: &R| -> Backup<R> {
+            let saved = save(replica);
+            Box::new(move |id, incarnation| restore(id, incarnation, &saved))
+        };
+        Self { back_up: Some(Box::new(back_up)), ..self }
+    }
+
+    /// Adds a check of a replica's state after each step. It returns the description of what is wrong.
+    pub fn invariant(mut self, check: Invariant<R>) -> Self {
+        self.invariants.push(check);
+        self
+    }
+
+    /// Requires that replicas with the same edits have the same `state`, which finds a divergence before any value shows it.
+    /// In a run, that ends with the first compaction or garbage collection.
+    pub fn equal_states(self, state: fn(&R) -> Vec<u8>) -> Self {
+        Self { canonical_state: Some(state), ..self }
+    }
+
+    /// Undoes the last edit of a replica. `undo` returns `None` if there is none. Undos right after edits must restore the
+    /// values before those, one by one; after any undo, replicas need only converge.
     pub fn undo(self, undo: Undo<R>) -> Self {
         Self { undo: Some(undo), ..self }
     }
@@ -210,6 +285,7 @@ fn report(outcome: Result<(), Error>) {
 impl<R: Replica> Subject<R::Spec> for Check<R> {
     type Update = R::Update;
     type State = Option<State<R>>;
+    type Backup = Backup<R>;
 
     fn abilities(&self) -> Abilities {
         Abilities {
@@ -219,7 +295,8 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
             compacts: self.compact.is_some(),
             undoes: self.undo.is_some(),
             measures: self.size.is_some(),
-            crashes: false,
+            crashes: self.back_up.is_some(),
+            collects: self.collector.is_some(),
         }
     }
 
@@ -241,7 +318,12 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
     }
 
     fn reset(&mut self, replicas: usize) -> Result<(), Fault> {
-        guarded(|| self.replicas = (0..replicas as u8).map(R::new).collect())
+        guarded(|| {
+            self.replicas = (0..replicas as u8).map(R::new).collect();
+            if let Some(collector) = &self.collector {
+                self.reports = self.replicas.iter().map(&collector.report).collect();
+            }
+        })
     }
 
     fn edit(&mut self, at: usize, command: &Command<R>) -> Result<Option<R::Update>, Fault> {
@@ -270,6 +352,34 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
 
     fn compact(&mut self, at: usize) -> Result<(), Fault> {
         guarded(|| self.compact.iter().for_each(|compact| compact(&mut self.replicas[at])))
+    }
+
+    fn report(&mut self, at: usize) -> Result<(), Fault> {
+        let collector = self.collector.as_ref().expect("only a type that collects garbage reports");
+        guarded(|| self.reports[at] = (collector.report)(&self.replicas[at]))
+    }
+
+    fn collect(&mut self, at: usize) -> Result<(), Fault> {
+        let collector = self.collector.as_ref().expect("only a type that collects garbage gets such steps");
+        guarded(|| (collector.collect)(&mut self.replicas[at], &self.reports))
+    }
+
+    fn back_up(&mut self, at: usize) -> Result<Backup<R>, Fault> {
+        let back_up = self.back_up.as_ref().expect("only a type that crashes is backed up");
+        guarded(|| back_up(&self.replicas[at]))
+    }
+
+    fn restore(&mut self, at: usize, incarnation: u8, backup: &Backup<R>) -> Result<(), Fault> {
+        guarded(|| self.replicas[at] = backup(at as u8, incarnation))
+    }
+
+    fn check_invariants(&mut self, at: usize) -> Result<(), Fault> {
+        let outcome = guarded(|| self.invariants.iter().try_for_each(|check| check(&self.replicas[at])))?;
+        outcome.map_err(|why| Fault::Violation(format!("an invariant of {} does not hold: {why}", name(at))))
+    }
+
+    fn canonical_state(&mut self, at: usize) -> Result<Option<Vec<u8>>, Fault> {
+        guarded(|| self.canonical_state.map(|state| state(&self.replicas[at])))
     }
 
     fn undo(&mut self, at: usize) -> Result<Option<R::Update>, Fault> {

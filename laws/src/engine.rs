@@ -8,9 +8,10 @@ mod shrink;
 
 pub use guard::guarded;
 pub use nesting::Nesting;
-pub use schedule::{Action, REPLICAS, Step, draw};
+pub use schedule::{Action, REPLICAS, Step};
 pub use shrink::shrink;
 
+pub use crate::plan::draw;
 pub use crate::subject::{Abilities, Fault};
 
 /// The replicas of one run.

@@ -1,12 +1,14 @@
 //! Draws a run from its seed: its shape, its values, its replicas and their clocks.
 
+use std::fmt::Debug;
+
 use fastrand::Rng;
 
 use crate::engine::schedule::Drawing;
 use crate::engine::{Abilities, REPLICAS, Step};
 use crate::search::{Bound, Settings};
 use crate::setup::{Batching, Setup};
-use crate::spec::{Spec, Variety};
+use crate::spec::{Focus, Variety};
 
 /// With a bound on size, one run in so many is long enough to show growth.
 pub(crate) const GROWTH_EVERY: u64 = 25;
@@ -16,6 +18,10 @@ const MARATHON_EDITS: usize = 300;
 const FIRST_STREAKS: u64 = 96;
 /// The sizes to which wide runs grow a container in turn. Implementations often change their layout at a power of two.
 const WIDTHS: [usize; 10] = [20, 40, 75, 20, 40, 150, 20, 40, 75, 300];
+/// The same for focused runs. They are just beyond the usual capacities of a node, and so short enough to be frequent.
+const FOCUSED_WIDTHS: [usize; 5] = [18, 10, 18, 34, 18];
+/// The most edits with which a run begins, unless it may be long.
+const SHORT_RUN_EDITS: usize = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
@@ -31,10 +37,16 @@ enum Shape {
     Streaks,
     /// This number of insertions, and then streaks of one kind of command.
     Wide(usize),
+    /// This number of insertions into one part of the value, and then a few concurrent edits of it.
+    Focused(usize),
+    /// Several edits in a row, and then several undos.
+    Undos,
+    /// Garbage collections after some edits have reached everyone, while others are on their way.
+    Collections,
 }
 
 impl Shape {
-    fn of(seed: u64, has_bound: bool) -> Self {
+    fn of(seed: u64, has_bound: bool, abilities: Abilities) -> Self {
         match seed {
             _ if seed % 125 == 87 => Self::Marathon,
             _ if seed % 125 == 62 => Self::Bursts(120),
@@ -44,9 +56,31 @@ impl Shape {
             _ if seed >= 24 && seed % 24 < 12 => Self::Swarm,
             _ if seed >= FIRST_STREAKS && seed % 24 < 15 => Self::Streaks,
             _ if seed >= FIRST_STREAKS && seed % 24 == 15 => Self::Wide(WIDTHS[(seed / 24) as usize % WIDTHS.len()]),
+            _ if seed >= FIRST_STREAKS && seed % 24 == 16 => {
+                Self::Focused(FOCUSED_WIDTHS[(seed / 24) as usize % FOCUSED_WIDTHS.len()])
+            }
+            _ if abilities.undoes && seed >= 24 && matches!(seed % 24, 17 | 18) => Self::Undos,
+            _ if abilities.collects && seed >= 24 && matches!(seed % 24, 19..=21) => Self::Collections,
             _ => Self::Mixed(4 + (seed % 24) as usize),
         }
     }
+
+    fn shortened(self) -> Self {
+        match self {
+            Self::Bursts(_) | Self::Marathon => Self::Bursts(SHORT_RUN_EDITS),
+            Self::Wide(width) | Self::Focused(width) => Self::Focused(width.min(SHORT_RUN_EDITS)),
+            other => other,
+        }
+    }
+}
+
+/// The values of a command that is drawn.
+#[derive(Clone, Copy)]
+pub(crate) enum Values {
+    Usual,
+    Edge,
+    Varied(Variety),
+    Focused(Focus),
 }
 
 /// One run.
@@ -58,26 +92,29 @@ pub(crate) struct Plan<C> {
 }
 
 /// What the runs of one search are drawn from.
-pub(crate) struct Planner<'p, S: Spec> {
-    pub(crate) spec: &'p S,
+pub(crate) struct Planner<'p, C> {
+    pub(crate) generate: &'p dyn Fn(&mut Rng, Values) -> C,
+    /// Tells whether a command applies to an empty value, as no removal or move does.
+    pub(crate) may_add: &'p dyn Fn(&C) -> bool,
+    pub(crate) has_long_runs: bool,
     pub(crate) settings: Settings,
     pub(crate) abilities: Abilities,
     pub(crate) has_clock: bool,
     pub(crate) joins: bool,
-    /// The value of a new replica, unless reading it fails.
-    pub(crate) empty: Option<S::Value>,
     /// The values that a swarm run chooses from. `None` stands for the usual ones.
     pub(crate) varieties: &'static [Option<Variety>],
 }
 
-impl<S: Spec> Planner<'_, S> {
-    pub(crate) fn draw(&self, seed: u64) -> Plan<S::Command> {
-        let (shape, has_edges) = (Shape::of(seed, self.settings.bound.is_some()), seed % 10 == 7);
+impl<C: Clone + Debug> Planner<'_, C> {
+    pub(crate) fn draw(&self, seed: u64) -> Plan<C> {
+        let shape = Shape::of(seed, self.settings.bound.is_some(), self.abilities);
+        let shape = if self.has_long_runs { shape } else { shape.shortened() };
+        let has_edges = seed % 10 == 7;
         // The steps have a generator of their own, so that a seed gives the same ones with and without clocks.
         let mut random = Rng::with_seed(!seed);
         let (mut setup, mut variety) = (Setup::default(), None);
         match shape {
-            Shape::Swarm | Shape::Streaks => {
+            Shape::Swarm | Shape::Streaks | Shape::Undos | Shape::Collections => {
                 variety = self.varieties[random.usize(..self.varieties.len())];
                 setup.replicas = self.replicas(&mut random);
             }
@@ -91,10 +128,15 @@ impl<S: Spec> Planner<'_, S> {
             }
             _ => {}
         }
-        let generate = &mut |random: &mut Rng| match variety {
-            Some(variety) => self.spec.generate_varied(random, variety),
-            None if has_edges && random.bool() => self.spec.generate_edge(random),
-            None => self.spec.generate(random),
+        let focus = if seed / 24 % 4 == 3 { Focus::Depth } else { Focus::Breadth };
+        let generate = &mut |random: &mut Rng| {
+            let values = match (variety, shape) {
+                (Some(variety), _) => Values::Varied(variety),
+                (None, Shape::Focused(_)) => Values::Focused(focus),
+                (None, _) if has_edges && random.bool() => Values::Edge,
+                (None, _) => Values::Usual,
+            };
+            (self.generate)(random, values)
         };
         let mut drawing = Drawing::new(self.abilities, seed, generate);
         match shape {
@@ -103,13 +145,28 @@ impl<S: Spec> Planner<'_, S> {
             Shape::Marathon => drawing.bursts(MARATHON_EDITS, Some((seed / 125) as usize % REPLICAS)),
             Shape::Streaks => {
                 drawing.cast(setup.replicas);
-                drawing.fill(random.usize(2..10), &|command| self.may_add(command));
+                drawing.fill(random.usize(2..10), self.may_add);
                 drawing.streaks(random.usize(1..3), [3, 5, 10][random.usize(..3)]);
             }
             Shape::Wide(width) => {
                 drawing.cast(setup.replicas);
-                drawing.fill(width, &|command| self.may_add(command));
+                drawing.fill(width, self.may_add);
                 drawing.streaks(2, if width <= 40 { width } else { 10 });
+            }
+            Shape::Focused(width) => {
+                drawing.cast(setup.replicas);
+                drawing.fill(width, self.may_add);
+                drawing.streaks(3, 3);
+            }
+            Shape::Undos => {
+                drawing.cast(setup.replicas);
+                drawing.common_start(random.usize(..5));
+                drawing.undo_streaks(random.usize(1..4));
+            }
+            Shape::Collections => {
+                drawing.cast(setup.replicas);
+                drawing.common_start(random.usize(1..4));
+                drawing.collections(random.usize(2..7));
             }
             Shape::Swarm => {
                 drawing.cast(setup.replicas);
@@ -132,11 +189,6 @@ impl<S: Spec> Planner<'_, S> {
         Plan { setup, steps: drawing.finish(), bound }
     }
 
-    /// Returns whether a command applies to an empty value, as no removal or move does.
-    fn may_add(&self, command: &S::Command) -> bool {
-        self.empty.as_ref().is_none_or(|empty| self.spec.fit(command, empty, 0).is_some())
-    }
-
     fn replicas(&self, random: &mut Rng) -> usize {
         match random.u8(..6) {
             0 => self.settings.replicas,
@@ -144,4 +196,19 @@ impl<S: Spec> Planner<'_, S> {
             _ => REPLICAS,
         }
     }
+}
+
+/// Draws the steps of a run with three replicas, from commands that have no specification here. It has a few dozen edits at most.
+pub fn draw<C: Clone + Debug>(abilities: Abilities, seed: u64, generate: &dyn Fn(&mut Rng) -> C) -> Vec<Step<C>> {
+    let planner = Planner {
+        generate: &|random, _| generate(random),
+        may_add: &|_| true,
+        has_long_runs: false,
+        settings: Settings::default(),
+        abilities,
+        has_clock: false,
+        joins: false,
+        varieties: &[None],
+    };
+    planner.draw(seed).steps
 }

@@ -2,6 +2,7 @@
 
 mod child;
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -17,7 +18,10 @@ use crate::spec::{Converges, Spec};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
 /// The operations that a program may list, besides `new`, `edit` and `read`.
-const OPTIONAL: [&str; 10] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size", SET_CLOCK, JOIN];
+const OPTIONAL: [&str; 12] =
+    ["apply", "state", "merge", "save", "load", "compact", "undo", "size", SET_CLOCK, JOIN, REPORT, COLLECT];
+const REPORT: &str = "gc_report";
+const COLLECT: &str = "collect_garbage";
 const JOIN: &str = "join_updates";
 const SET_CLOCK: &str = "set_wall_clock";
 
@@ -37,8 +41,9 @@ impl Hello {
         {
             return Err(format!("the program lists the operation {other:?}, which is none of {}", OPTIONAL.join(", ")));
         }
-        if let Some([one, other]) =
-            [["state", "merge"], ["save", "load"]].into_iter().find(|[one, other]| has(one) != has(other))
+        if let Some([one, other]) = [["state", "merge"], ["save", "load"], [REPORT, COLLECT]]
+            .into_iter()
+            .find(|[one, other]| has(one) != has(other))
         {
             return Err(format!("the program must have both `{one}` and `{other}`, or neither"));
         }
@@ -54,6 +59,7 @@ impl Hello {
             undoes: has("undo"),
             measures: has("size"),
             crashes: false,
+            collects: has(COLLECT),
         })
     }
 }
@@ -71,6 +77,8 @@ pub struct Program {
     has_clock: bool,
     joins: bool,
     rejected: u64,
+    /// The last report of each replica.
+    reports: Vec<Box<RawValue>>,
 }
 
 impl Program {
@@ -89,6 +97,7 @@ impl Program {
             has_clock: false,
             joins: false,
             rejected: 0,
+            reports: Vec::new(),
         };
         let hello = program.greet().map_err(|fault| fault.message().to_owned());
         program.has_clock = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == SET_CLOCK));
@@ -103,7 +112,7 @@ impl Program {
     /// Describes the steps that the program is tested with, such as `updates (causal), states`.
     #[must_use]
     pub fn capabilities(&self) -> String {
-        let Abilities { delivery, merges, saves, compacts, undoes, .. } = self.abilities;
+        let Abilities { delivery, merges, saves, compacts, undoes, collects, .. } = self.abilities;
         let updates = delivery.map(|delivery| match delivery {
             Delivery::Causal => "updates in causal order",
             Delivery::ExactlyOnce => "updates exactly once",
@@ -114,6 +123,7 @@ impl Program {
             (merges, "states"),
             (saves, "saving"),
             (compacts, "compaction"),
+            (collects, "garbage collection"),
             (undoes, "undo"),
             (self.has_clock, "skewed clocks"),
         ];
@@ -127,7 +137,7 @@ impl Program {
     /// Returns the flags of `dotted-laws` that these settings leave off, and the operations that the program lacks.
     #[must_use]
     pub fn options_off(&self, settings: Settings) -> Vec<&'static str> {
-        options_off::<Converges>(self, settings).iter().map(|option| option.for_program).collect()
+        options_off::<Converges>(self, settings).iter().filter_map(|option| option.for_program).collect()
     }
 
     /// Returns the number of commands that the program has rejected.
@@ -205,6 +215,7 @@ fn listed(value: &Value) -> usize {
 impl<S: Spec> Subject<S> for Program {
     type Update = Box<RawValue>;
     type State = Box<RawValue>;
+    type Backup = Infallible;
 
     fn abilities(&self) -> Abilities {
         self.abilities
@@ -233,7 +244,15 @@ impl<S: Spec> Subject<S> for Program {
             self.greet()?;
         }
         self.child.clear_log();
-        (0..replicas).try_for_each(|at| self.call("new", at, &[]).map(drop))
+        self.reports.clear();
+        for at in 0..replicas {
+            self.call("new", at, &[])?;
+            if self.abilities.collects {
+                let report = self.call(REPORT, at, &[])?;
+                self.reports.push(report);
+            }
+        }
+        Ok(())
     }
 
     fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault> {
@@ -269,6 +288,24 @@ impl<S: Spec> Subject<S> for Program {
 
     fn compact(&mut self, at: usize) -> Result<(), Fault> {
         self.call("compact", at, &[]).map(drop)
+    }
+
+    fn report(&mut self, at: usize) -> Result<(), Fault> {
+        self.reports[at] = self.call(REPORT, at, &[])?;
+        Ok(())
+    }
+
+    fn collect(&mut self, at: usize) -> Result<(), Fault> {
+        let reports = self.reports.clone();
+        self.call(COLLECT, at, &Vec::from_iter(reports.iter().map(Box::as_ref))).map(drop)
+    }
+
+    fn back_up(&mut self, _at: usize) -> Result<Infallible, Fault> {
+        unreachable!("a program gets no crashes")
+    }
+
+    fn restore(&mut self, _at: usize, _incarnation: u8, backup: &Infallible) -> Result<(), Fault> {
+        match *backup {}
     }
 
     fn undo(&mut self, at: usize) -> Result<Option<Self::Update>, Fault> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::engine::{self, Action, REPLICAS, Step, schedule};
 use crate::failure::{Failure, Saved};
-use crate::plan::{GROWTH_EVERY, Plan, Planner};
+use crate::plan::{GROWTH_EVERY, Plan, Planner, Values};
 use crate::setup::{MAX_REPLICAS, Setup};
 use crate::spec::Variety::{Few, Many, Prefixes, Unusual};
 use crate::spec::{Spec, Variety};
@@ -146,14 +146,22 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         if !(REPLICAS..=MAX_REPLICAS).contains(&self.settings.replicas) {
             return Err(Error::Unusable(format!("a check has {REPLICAS} to {MAX_REPLICAS} replicas")));
         }
+        // A fault here shows again in the first run, with its report.
+        let empty = self.subject.reset(REPLICAS).and_then(|()| self.subject.read(0)).ok();
+        let spec = self.spec;
         let planner = Planner {
-            spec: self.spec,
+            generate: &|random, values| match values {
+                Values::Usual => spec.generate(random),
+                Values::Edge => spec.generate_edge(random),
+                Values::Varied(variety) => spec.generate_varied(random, variety),
+                Values::Focused(focus) => spec.generate_focused(random, focus),
+            },
+            may_add: &|command| empty.as_ref().is_none_or(|empty| spec.fit(command, empty, 0).is_some()),
+            has_long_runs: true,
             settings: self.settings,
             abilities: self.subject.abilities(),
             has_clock: self.subject.has_clock(),
             joins: self.subject.joins(),
-            // A fault here shows again in the first run, with its report.
-            empty: self.subject.reset(REPLICAS).and_then(|()| self.subject.read(0)).ok(),
             varieties: self.varieties(),
         };
         let mut edits = 0;
@@ -197,13 +205,13 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
 pub(crate) struct CheckOption {
     is_on: bool,
     pub(crate) in_rust: &'static str,
-    pub(crate) for_program: &'static str,
+    pub(crate) for_program: Option<&'static str>,
 }
 
 /// Returns the options that a check does not use, so that a pass claims no more than it has shown.
 pub(crate) fn options_off<S: Spec>(subject: &impl Subject<S>, settings: Settings) -> Vec<CheckOption> {
     let abilities = subject.abilities();
-    let option = |is_on, in_rust, for_program| CheckOption { is_on, in_rust, for_program };
+    let option = |is_on, in_rust, for_program| CheckOption { is_on, in_rust, for_program: Some(for_program) };
     let mut options = vec![
         option(settings.replicas > REPLICAS, "replicas", "--replicas"),
         option(settings.has_wide_values, "wide_values", "--wide-values"),
@@ -213,6 +221,8 @@ pub(crate) fn options_off<S: Spec>(subject: &impl Subject<S>, settings: Settings
         option(abilities.merges, "states", "state and merge"),
         option(abilities.saves, "saving", "save and load"),
         option(abilities.compacts, "compaction", "compact"),
+        option(abilities.collects, "garbage_collection", "gc_report and collect_garbage"),
+        CheckOption { is_on: abilities.crashes, in_rust: "crashes", for_program: None },
         option(abilities.undoes, "undo", "undo"),
         option(subject.has_clock(), "skewed_clocks", "set_wall_clock"),
     ];

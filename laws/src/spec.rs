@@ -46,6 +46,17 @@ pub enum Variety {
     Hundreds,
 }
 
+/// The part of a value that the commands of a run concern, with the usual keys and characters.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Focus {
+    /// All of one container, such as the children of one node.
+    Breadth,
+    /// Containers inside each other.
+    Depth,
+}
+
 /// The commands and values of a type. Without [`Self::check`], replicas need only converge.
 pub trait Spec: Sized {
     /// An edit.
@@ -68,6 +79,13 @@ pub trait Spec: Sized {
     /// Draws a command of a run that has one variety of values throughout.
     fn generate_varied(&self, random: &mut Rng, variety: Variety) -> Self::Command {
         let _ = variety;
+        self.generate(random)
+    }
+
+    /// Draws a command of a run that grows one part of the value.
+    #[doc(hidden)]
+    fn generate_focused(&self, random: &mut Rng, focus: Focus) -> Self::Command {
+        let _ = focus;
         self.generate(random)
     }
 

@@ -28,6 +28,7 @@ pub struct Abilities {
     pub undoes: bool,
     pub measures: bool,
     pub crashes: bool,
+    pub collects: bool,
 }
 
 /// The reason that a run has ended.
@@ -54,6 +55,7 @@ impl Fault {
 pub(crate) trait Subject<S: Spec> {
     type Update;
     type State;
+    type Backup;
 
     fn abilities(&self) -> Abilities;
 
@@ -85,6 +87,29 @@ pub(crate) trait Subject<S: Spec> {
     fn reload(&mut self, at: usize) -> Result<(), Fault>;
 
     fn compact(&mut self, at: usize) -> Result<(), Fault>;
+
+    /// Notes what a replica tells the others for their garbage collection.
+    fn report(&mut self, at: usize) -> Result<(), Fault>;
+
+    /// Collects garbage, with the last report of each replica.
+    fn collect(&mut self, at: usize) -> Result<(), Fault>;
+
+    fn back_up(&mut self, at: usize) -> Result<Self::Backup, Fault>;
+
+    /// Replaces a replica with a backup of it. `incarnation` counts its restores.
+    fn restore(&mut self, at: usize, incarnation: u8, backup: &Self::Backup) -> Result<(), Fault>;
+
+    /// Checks the type's own invariants, if it has any.
+    fn check_invariants(&mut self, at: usize) -> Result<(), Fault> {
+        let _ = at;
+        Ok(())
+    }
+
+    /// Returns bytes that are equal for all replicas with the same edits, if the type has such.
+    fn canonical_state(&mut self, at: usize) -> Result<Option<Vec<u8>>, Fault> {
+        let _ = at;
+        Ok(None)
+    }
 
     /// Returns `None` if there is nothing to undo.
     fn undo(&mut self, at: usize) -> Result<Option<Self::Update>, Fault>;

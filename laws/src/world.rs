@@ -1,6 +1,6 @@
 //! Runs a schedule, and checks after each step the replica that it has changed.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use crate::diagram::{Row, name};
 use crate::engine::{self, Action, Nesting, Step};
@@ -15,6 +15,8 @@ use crate::trace::{self, Taken};
 /// at the end.
 const ALWAYS_CHECKED_EDITS: usize = 48;
 const CHECK_EVERY: usize = 32;
+/// The most steps that a crash loses, and one.
+const BACKUPS: usize = 3;
 
 /// A failure, with its rows and the log of its program.
 pub(crate) type Found<C> = engine::Found<C, (Vec<Row>, String)>;
@@ -31,8 +33,28 @@ struct Event<U> {
 struct Site<V> {
     view: View,
     value: V,
-    /// The value that an undo must restore, while the last step was an edit that changed it.
-    undone: Option<V>,
+    undone: Undone<V>,
+}
+
+/// The values that undos must restore, while a replica's last steps were edits that changed its value, and then undos.
+struct Undone<V> {
+    /// The values before those edits, the latest last.
+    values: Vec<V>,
+    /// The value before the last step, if that was an undo. A type may take an undo for an edit, and undo it in turn.
+    before_undo: Option<V>,
+}
+
+impl<V> Default for Undone<V> {
+    fn default() -> Self {
+        Self { values: Vec::new(), before_undo: None }
+    }
+}
+
+/// What a replica can be rolled back to.
+struct Backups<B> {
+    /// Its latest states with their events, the latest last.
+    states: VecDeque<(B, View)>,
+    restores: u8,
 }
 
 struct World<'w, S: Spec, T: Subject<S>> {
@@ -55,6 +77,11 @@ struct World<'w, S: Spec, T: Subject<S>> {
     stable: View,
     /// The first value that was read with each set of events, and by whom.
     values: HashMap<View, (S::Value, usize)>,
+    /// The same for canonical states. It is `None` once a replica has dropped metadata, which the others may keep.
+    canonical_states: Option<HashMap<View, (Vec<u8>, usize)>>,
+    backups: Vec<Backups<T::Backup>>,
+    /// The events that each replica had at its last report.
+    reported: Vec<View>,
     /// The sets of events whose values have been held to the specification.
     specified: HashSet<View>,
     initial: Vec<S::Value>,
@@ -86,6 +113,9 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
         unspecified,
         stable,
         values,
+        canonical_states: Some(HashMap::new()),
+        backups: Vec::new(),
+        reported: vec![View::default(); setup.replicas],
         specified,
         initial: Vec::new(),
         rows,
@@ -113,8 +143,13 @@ impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
 
     fn finish(&mut self) -> Result<(), Fault> {
         self.apply_all_batches()?;
-        (0..self.setup.replicas)
-            .try_for_each(|at| if self.is_closed(self.sites[at].view) { self.specify(at) } else { Ok(()) })
+        for at in 0..self.setup.replicas {
+            self.subject.check_invariants(at)?;
+            if self.is_closed(self.sites[at].view) {
+                self.specify(at)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -131,7 +166,8 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn start(&mut self) -> Result<(), Fault> {
         self.subject.reset(self.setup.replicas)?;
         for at in 0..self.setup.replicas {
-            self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: None });
+            self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: Undone::default() });
+            self.backups.push(Backups { states: VecDeque::new(), restores: 0 });
             self.initial.push(self.sites[at].value.clone());
             self.check(at)?;
         }
@@ -148,6 +184,13 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         let time = self.setup.clock(at).read(self.events.len());
         let shown_time = (!self.setup.clocks.is_empty()).then_some(time);
         self.rows.push(Taken { at, from, text, command: None, is_rejected: false, time: shown_time, value: None });
+        if self.abilities.crashes {
+            let states = &mut self.backups[at].states;
+            if states.len() == BACKUPS {
+                states.pop_front();
+            }
+            states.push_back((self.subject.back_up(at)?, self.sites[at].view));
+        }
         if self.subject.has_clock() { self.subject.set_clock(at, time) } else { Ok(()) }
     }
 
@@ -183,11 +226,48 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             Action::Compact if self.sites.iter().all(|site| site.view == view) => {
                 self.begin(at, None, format!("{who} compacts"))?;
                 (self.stable, self.states) = (view, BTreeMap::new());
+                self.canonical_states = None;
+                // A restored backup would be an older message too.
+                for backups in &mut self.backups {
+                    backups.states.clear();
+                }
                 self.subject.compact(at)?;
                 self.settle(at, view, "compaction").and_then(|()| self.measure(at))
             }
+            Action::Report => {
+                self.begin(at, None, format!("{who} reports for garbage collection"))?;
+                self.report(at)?;
+                self.settle(at, view, "reporting")
+            }
+            Action::Collect => {
+                self.begin(at, None, format!("{who} collects garbage"))?;
+                self.canonical_states = None;
+                self.report(at)?;
+                self.subject.collect(at)?;
+                self.settle(at, view, "garbage collection")?;
+                // Before every replica has reported every edit, the type must keep metadata.
+                let is_stable =
+                    self.sites.iter().all(|site| site.view == view) && self.reported.iter().all(|it| *it == view);
+                if is_stable && !self.abilities.compacts { self.measure(at) } else { Ok(()) }
+            }
+            Action::Crash(lost) if self.backups[at].restores < u8::MAX => self.crash(at, *lost),
             Action::Merge(_) | Action::Send(_) | Action::Compact | Action::Crash(_) => Ok(()),
         }
+    }
+
+    fn report(&mut self, at: usize) -> Result<(), Fault> {
+        self.reported[at] = self.sites[at].view;
+        self.subject.report(at)
+    }
+
+    fn crash(&mut self, at: usize, lost: usize) -> Result<(), Fault> {
+        let lost = lost.min(self.backups[at].states.len()).min(BACKUPS - 1);
+        self.begin(at, None, format!("{} crashes, and loses {lost} of its steps", name(at)))?;
+        let backups = &mut self.backups[at];
+        backups.restores += 1;
+        let (backup, view) = std::mem::take(&mut backups.states).into_iter().nth_back(lost).expect("it was just made");
+        self.subject.restore(at, backups.restores, &backup)?;
+        self.settle(at, view, "a crash that loses no edit")
     }
 
     fn edit(&mut self, at: usize, label: usize, command: &S::Command) -> Result<(), Fault> {
@@ -204,26 +284,45 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             self.unspecified = self.unspecified.with(number);
         }
         self.edits.push(Edit { command, replica: at, before: before.clone(), number, past });
+        let Undone { mut values, before_undo } = std::mem::take(&mut self.sites[at].undone);
         self.record(at, label, update)?;
-        self.sites[at].undone = Some(before).filter(|before| *before != self.sites[at].value);
+        // Types differ in whether they undo an edit without effect, and in what an edit after an undo leaves to undo.
+        if before != self.sites[at].value {
+            if before_undo.is_some() {
+                values.clear();
+            }
+            values.push(before);
+            self.sites[at].undone.values = values;
+        }
         Ok(())
     }
 
     fn undo(&mut self, at: usize, label: usize) -> Result<(), Fault> {
         self.begin(at, None, format!("{}: undo", name(at)))?;
-        let expected = self.sites[at].undone.take();
-        match self.subject.undo(at)? {
+        let Undone { mut values, before_undo } = std::mem::take(&mut self.sites[at].undone);
+        let before = self.sites[at].value.clone();
+        let update = self.subject.undo(at)?;
+        let has_undone = update.is_some();
+        match update {
             Some(update) => {
                 self.unspecified = self.unspecified.with(self.events.len());
                 self.record(at, label, update)?;
             }
             None => self.settle(at, self.sites[at].view, "an undo that has nothing to undo")?,
         }
-        match expected.filter(|expected| *expected != self.sites[at].value) {
-            Some(expected) => Err(self
-                .wrong(at, &format!("should read {} after undoing the edit that it has just made", shown(&expected)))),
-            None => Ok(()),
+        let Some(expected) = values.pop() else { return Ok(()) };
+        let value = &self.sites[at].value;
+        // A type need not keep more than one edit.
+        if before_undo.as_ref().is_some_and(|undone| !has_undone || undone == value) {
+            return Ok(());
         }
+        if *value != expected {
+            let edits = if before_undo.is_some() { "edits" } else { "edit" };
+            let why = format!("should read {} after undoing the {edits} that it has just made", shown(&expected));
+            return Err(self.wrong(at, &why));
+        }
+        self.sites[at].undone = Undone { values, before_undo: Some(before) };
+        Ok(())
     }
 
     fn record(&mut self, at: usize, label: usize, update: T::Update) -> Result<(), Fault> {
@@ -285,7 +384,10 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn settle(&mut self, at: usize, view: View, doing: &str) -> Result<(), Fault> {
         let value = self.subject.read(at)?;
         self.rows.last_mut().into_iter().for_each(|row| row.value = Some(value.clone()));
-        let before = std::mem::replace(&mut self.sites[at], Site { view, value, undone: None });
+        let before = std::mem::replace(&mut self.sites[at], Site { view, value, undone: Undone::default() });
+        if view.len() <= ALWAYS_CHECKED_EDITS {
+            self.subject.check_invariants(at)?;
+        }
         if !self.is_closed(view) {
             return Ok(());
         }
@@ -294,7 +396,22 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             return Err(Fault::Violation(format!("{doing} changes the value of {} from {from} to {to}", name(at))));
         }
         self.check(at)?;
-        if self.abilities.compacts { Ok(()) } else { self.measure(at) }
+        self.compare_state(at)?;
+        let drops_metadata = self.abilities.compacts || self.abilities.collects;
+        if drops_metadata { Ok(()) } else { self.measure(at) }
+    }
+
+    fn compare_state(&mut self, at: usize) -> Result<(), Fault> {
+        let Some(states) = &mut self.canonical_states else { return Ok(()) };
+        let Some(state) = self.subject.canonical_state(at)? else { return Ok(()) };
+        let (first, other) = states.entry(self.sites[at].view).or_insert_with(|| (state.clone(), at));
+        if *first == state {
+            return Ok(());
+        }
+        let (other, who) = (name(*other), name(at));
+        Err(Fault::Violation(format!(
+            "replicas diverge: with the same edits and value, {other} and {who} have different states"
+        )))
     }
 
     fn wrong(&self, at: usize, why: &str) -> Fault {

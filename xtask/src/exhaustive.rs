@@ -97,7 +97,7 @@ fn fuzz() -> Outcome {
     build_examples()?;
     // These take long, and would run exactly as in the part `seeds`.
     let skipped = ["--skip", "hub::", "--skip", "no_edit_lost::", "--skip", "records::every_history"];
-    run(tests_of_crdt()?.args(skipped).env("CRDT_LAWS_STEPS", "4"))
+    run(tests_of_crdt()?.args(skipped))
 }
 
 /// Returns the command that runs the program `all` of `crdt` alone. Cargo would build it again, with fewer features.

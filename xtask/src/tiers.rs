@@ -89,7 +89,7 @@ pub(crate) fn optimized_cargo_test(flags: &str) -> Command {
 
 /// Makes test programs run their `#[ignore]` tests too, and all their seeds.
 pub(crate) fn in_full(mut tests: Command) -> Command {
-    tests.arg("--include-ignored").env("CRDT_LAWS_STEPS", "3");
+    tests.arg("--include-ignored");
     tests.env("DOTTED_SEED_SCALE", std::env::var_os("DOTTED_SEED_SCALE").unwrap_or("1".into()));
     tests
 }

@@ -58,7 +58,6 @@ pub(super) trait AnySubject {
     fn merge(&self, state: usize, other: usize);
     fn renew(&self, state: usize, site: Site);
     fn same(&self, state: usize, other: usize) -> bool;
-    fn same_value(&self, state: usize, other: usize) -> bool;
     fn value_text(&self, state: usize) -> String;
     fn live(&self, state: usize) -> BTreeSet<String>;
     fn check(&self, state: usize) -> Result<(), String>;
@@ -163,11 +162,6 @@ impl<T: Subject> AnySubject for Pool<T> {
         slots[state].state().same(slots[other].state())
     }
 
-    fn same_value(&self, state: usize, other: usize) -> bool {
-        let slots = self.slots.borrow();
-        slots[state].state().value() == slots[other].state().value()
-    }
-
     fn value_text(&self, state: usize) -> String {
         format!("{:?}", self.slots.borrow()[state].state().value())
     }
@@ -229,10 +223,6 @@ impl<'s> State<'s> {
 
     pub(super) fn same(&self, other: &Self) -> bool {
         self.subject.same(self.index, other.index)
-    }
-
-    pub(super) fn same_value(&self, other: &Self) -> bool {
-        self.subject.same_value(self.index, other.index)
     }
 
     pub(super) fn value_text(&self) -> String {

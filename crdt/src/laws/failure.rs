@@ -74,7 +74,7 @@ impl<T: Subject> fmt::Display for Failure<T> {
         writeln!(f, "for `crdt::laws::replay`: {:?}", self.steps)?;
         match self.seed {
             Some(seed) => write!(f, "to reproduce: run this test with CRDT_LAWS_SEED={seed}"),
-            None => write!(f, "to reproduce: run this test again (found by exhaustive search)"),
+            None => write!(f, "to reproduce: replay these steps"),
         }
     }
 }

@@ -52,8 +52,7 @@ impl<'s> Replica<'s> {
     }
 }
 
-#[derive(Clone)]
-pub(super) struct World<'s> {
+struct World<'s> {
     mode: Mode,
     replicas: Vec<Replica<'s>>,
     events: Vec<Event<()>>,
@@ -92,7 +91,7 @@ impl engine::World<Timed> for World<'_> {
                 })
             }
             Action::Crash(ago) => Some(Step::Crash { at, ago: *ago }),
-            Action::Undo(_) | Action::Reload | Action::Compact => None,
+            Action::Undo(_) | Action::Reload | Action::Compact | Action::Report | Action::Collect => None,
         };
         let Some(step) = step else { return Ok(false) };
         let outcome = self.take(&step);
@@ -112,9 +111,8 @@ impl engine::World<Timed> for World<'_> {
 
 /// Runs a schedule of the engine, and returns its shrunk violation if it has one.
 pub(super) fn find(subject: &dyn AnySubject, mode: Mode, steps: &[engine::Step<Timed>]) -> Option<Violation> {
-    let run = |steps: &[_]| {
-        engine::run(&mut World::new(subject, mode, REPLICAS), steps, |world| std::mem::take(&mut world.steps))
-    };
+    let run =
+        |steps: &[_]| engine::run(&mut World::new(subject, mode), steps, |world| std::mem::take(&mut world.steps));
     let found = engine::shrink(run(steps)?, simpler, run);
     if let Some(violation) = diagnose(subject, mode, found.report.clone()) {
         return Some(violation);
@@ -127,7 +125,7 @@ pub(super) fn find(subject: &dyn AnySubject, mode: Mode, steps: &[engine::Step<T
 type Changed = Option<(usize, Option<usize>)>;
 
 impl<'s> World<'s> {
-    pub(super) fn new(subject: &'s dyn AnySubject, mode: Mode, replicas: usize) -> Self {
+    fn new(subject: &'s dyn AnySubject, mode: Mode) -> Self {
         let replica = |at: usize| Replica {
             state: State::start(subject, Site { replica: at as u8, life: 0 }),
             visible: BTreeSet::new(),
@@ -136,7 +134,7 @@ impl<'s> World<'s> {
         };
         Self {
             mode,
-            replicas: (0..replicas).map(replica).collect(),
+            replicas: (0..REPLICAS).map(replica).collect(),
             events: Vec::new(),
             typed_events: Vec::new(),
             deltas: Vec::new(),
@@ -144,16 +142,6 @@ impl<'s> World<'s> {
             event_labels: BTreeMap::new(),
             state_labels: BTreeMap::new(),
         }
-    }
-
-    /// Returns whether replica `at` is the same in both worlds, in which case exploring further would repeat work.
-    pub(super) fn is_as_in(&self, other: &Self, at: usize) -> bool {
-        let (here, there) = (&self.replicas[at], &other.replicas[at]);
-        here.visible == there.visible && here.life == there.life && here.state.same(&there.state)
-    }
-
-    pub(super) fn events(&self) -> usize {
-        self.events.len()
     }
 
     /// Takes a step, and returns the law that does not hold if there is one.
@@ -232,6 +220,11 @@ impl<'s> World<'s> {
 
     fn holds(&self, at: usize) -> Result<(), String> {
         let replica = &self.replicas[at];
+        // Most deliveries of a sync bring nothing new, and the state has been checked before.
+        if replica.past.last().is_some_and(|(state, visible)| *visible == replica.visible && state.same(&replica.state))
+        {
+            return Ok(());
+        }
         replica.state.check()?;
         self.reads_as_specified(replica)
     }
@@ -360,7 +353,7 @@ fn told(step: &Step<Command>, name: impl Fn(usize) -> char) -> String {
 
 /// Takes the steps of a violation, and returns it with its diagram if it still fails.
 pub(super) fn diagnose(subject: &dyn AnySubject, mode: Mode, mut steps: Vec<Step<Command>>) -> Option<Violation> {
-    let mut world = World::new(subject, mode, REPLICAS);
+    let mut world = World::new(subject, mode);
     let mut trace = Vec::new();
     for at in 0..steps.len() {
         if let Err(law) = world.traced(&steps[at], &mut trace) {

@@ -1,4 +1,4 @@
-//! The steps of a test run, and the schedules that the engine draws for a mode.
+//! The steps of a test run, and the schedules that the crate `laws` draws for a mode.
 
 use ::laws::Delivery;
 use ::laws::engine::{self, Abilities};
@@ -86,19 +86,17 @@ impl<C> Step<C> {
 /// A command with the wall time at which it is executed.
 pub(super) type Timed = (u64, Command);
 
-/// Schedules with at least this many steps draw from more commands.
-const LONG: usize = 18;
+/// The numbers of different commands that runs draw from, in turn. Among few, most conflict even if the type has many keys.
+/// A bug that needs a certain combination of commands shows only among many.
+const POOL_SIZES: [usize; 7] = [3, 100, 6, 100, 12, 3, 100];
 
 pub(super) fn draw(subject: &dyn AnySubject, mode: Mode, seed: u64) -> Vec<engine::Step<Timed>> {
-    // Small schedules first, so that what is found is small already.
-    let size = 4 + (seed % 17) as usize;
-    // Draw from a few commands so that they conflict; two of 256 elements rarely do. Long schedules use more, to
-    // exceed the capacity of bounded structures.
-    let (g, kinds) = (&mut Gen::from_size_and_seed(size, seed), if size >= LONG { 12 } else { 3 });
-    let commands: Vec<Command> = (0..kinds).map(|_| subject.arbitrary(g)).collect();
+    let generator = &mut Gen::from_size_and_seed(4 + (seed % 17) as usize, seed);
+    let size = POOL_SIZES[seed as usize % POOL_SIZES.len()];
+    let commands: Vec<Command> = (0..size).map(|_| subject.arbitrary(generator)).collect();
     let delivery = (mode != Mode::States).then_some(Delivery::AnyOrder);
     let abilities = Abilities { delivery, merges: true, crashes: mode == Mode::Crashes, ..Abilities::default() };
-    engine::draw(abilities, seed, size, &mut |random| (random.u64(..4), commands[random.usize(..kinds)].clone()))
+    engine::draw(abilities, seed, &|random| (random.u64(..4), commands[random.usize(..size)].clone()))
 }
 
 /// Returns the commands that are tried in place of one in a failure.

@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use causal::{Hlc, Lease, Leased, Minter, NoSuccessor};
 use quickcheck::Arbitrary;
 
+use super::state::check_state;
 use super::{Site, Subject, Visible};
 use crate::{Delta, DotStore, Edit, Error, Replica, State};
 
@@ -134,28 +135,7 @@ impl<S: Specified> Subject for Typed<S> {
     }
 
     fn check(&self) -> Result<(), String> {
-        let holds = |law: &str, holds: bool| if holds { Ok(()) } else { Err(law.to_owned()) };
-        holds("a live dot is missing from the context", self.state.context().covers(&self.state.dots()))?;
-        let parts = self.state.parts();
-        let join = |left_out: Option<usize>| {
-            let mut state = State::<S>::new();
-            for (_, part) in parts.iter().enumerate().filter(|(at, _)| Some(*at) != left_out) {
-                state.apply(part).expect("a dot must not have two payloads");
-            }
-            state
-        };
-        holds("a state differs from the join of its parts", join(None) == self.state)?;
-        for (at, part) in parts.iter().enumerate() {
-            let without = join(Some(at));
-            holds("a part of the state is redundant", without != self.state)?;
-            let mut behind = without.clone();
-            let diff = self.state.diff(&behind.digest());
-            behind.apply(&diff).expect("a dot must not have two payloads");
-            holds("a diff is incomplete", behind == self.state)?;
-            holds("a diff is not minimal", *diff.context() == *part.context())?;
-        }
-        let nothing = self.state.diff(&self.state.digest());
-        holds("a state's diff against itself is not empty", nothing.is_empty())
+        check_state(&self.state)
     }
 
     fn check_complete(&self) -> Result<(), String> {

@@ -16,6 +16,7 @@ mod rules;
 mod sequences;
 mod stored;
 mod string_rules;
+mod tested;
 mod tree;
 mod tutorial;
 mod versions;
@@ -27,7 +28,7 @@ use crdt::laws::Site;
 /// separately, so only `cargo xtask exhaustive fuzz` does that.
 const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
 
-/// Random schedules for each type, mode and depth; all short ones come on top.
+/// Random schedules for each type, mode and depth.
 const RUNS: u64 = if IS_DEEP { 600 } else { 150 };
 
 /// Each type is compiled again for each type of actor, so the tests use only `Site` and `ActorId`.

@@ -1,62 +1,58 @@
 //! The tutorial of the README: a data type with a bug, its diagram, and the type mended.
 
-use causal::DotFun;
-use crdt::laws::{Mode, Nested, Site, Specified, Typed, Visible, check, find};
-use crdt::{Edit, Error, Payload, dot_store};
+use crdt::laws::Tested;
+use crdt::prelude::*;
+use laws::{History, Rng, Spec};
 
-#[derive(Clone, Debug, PartialEq)]
-struct Bid(u64);
+#[derive(Default)]
+struct BestBid;
 
-impl<A> Payload<A> for Bid {}
+impl Spec for BestBid {
+    type Command = u64;
+    type Value = Option<u64>;
+    const NAME: &'static str = "best-bid";
+
+    fn generate(&self, random: &mut Rng) -> u64 {
+        random.u64(..4)
+    }
+
+    fn check(&self, history: &History<'_, Self>, value: &Option<u64>) -> Result<(), String> {
+        laws::spec::expect(value, &history.iter().map(|bid| bid.command).max())
+    }
+}
 
 macro_rules! auction {
-    ($name:ident, $bid:expr) => {
-        #[derive(Clone, Debug, Default, PartialEq)]
+    ($name:ident, $register:ident) => {
+        #[derive(Clone, Debug, Default, PartialEq, Crdt)]
         struct $name {
-            bids: DotFun<Site, Bid>,
+            best: $register<u64>,
+            unknown: Unknown,
         }
 
-        dot_store!($name<> by Site { bids: DotFun<Site, Bid> });
+        impl Tested for $name {
+            type Spec = BestBid;
 
-        impl Specified for $name {
-            type Command = u64;
-            type Value = Option<u64>;
-
-            fn run(edit: &mut Edit<'_, Self>, cents: &u64) -> Result<(), Error<Site>> {
-                let bid: fn(Edit<'_, DotFun<Site, Bid>>, u64) -> Result<(), Error<Site>> = $bid;
-                bid(edit.field(|it| &it.bids, |it| &mut it.bids), *cents)
+            fn edit(auction: &mut Edit<'_, Self>, cents: &u64) -> Result<(), EditError> {
+                if auction.best().current().value() < Some(cents) { auction.best().write(*cents) } else { Ok(()) }
             }
 
             fn read(&self) -> Option<u64> {
-                self.bids.iter().map(|(_, bid)| bid.0).max()
-            }
-
-            fn spec(visible: &Visible<'_, u64>) -> Option<Option<u64>> {
-                Some(visible.iter().map(|event| event.command).max())
+                self.best.value().copied()
             }
         }
     };
 }
 
-auction!(Auction, |mut bids, cents| bids.replace(Bid(cents)).map(drop));
-auction!(Mended, |mut bids, cents| {
-    let new = bids.mint(|_| Bid(cents))?; // before anything is discarded: half a step is no step
-    bids.discard(|dot, bid| *dot != new && bid.0 <= cents);
-    Ok(())
-});
+auction!(Auction, LwwRegister);
+auction!(Mended, MaxRegister);
 
 #[test]
 fn buggy_auction_fails_with_the_diagram_in_the_readme() {
-    let failure = find::<Typed<Auction>>(Mode::Causal, 1_000).expect("a lower bid replaces a higher one");
-    println!("{failure}");
-    let readme = include_str!("../../README.md");
-    assert!(readme.contains(failure.to_string().trim_end()), "{failure}");
+    let failure = Auction::laws().try_run().expect_err("a lower bid wins over a higher one").to_string();
+    assert!(include_str!("../../README.md").contains(failure.trim_end()), "{failure}");
 }
 
 #[test]
-fn fixed_auction_passes_plain_and_nested() {
-    for mode in Mode::ALL {
-        check::<Typed<Mended>>(mode, seeds::count(300));
-        check::<Typed<Nested<Mended>>>(mode, seeds::count(300));
-    }
+fn fixed_auction_passes() {
+    Mended::laws().runs(seeds::count(3_000)).run();
 }

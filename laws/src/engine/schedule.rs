@@ -2,6 +2,7 @@
 //!
 //! A step names an earlier one by its label, so any step can be left out. One that does not apply is skipped.
 
+mod collections;
 mod streaks;
 mod swarm;
 
@@ -41,6 +42,10 @@ pub enum Action<C> {
     Compact,
     /// Loses so many of its latest changes.
     Crash(usize),
+    /// Tells the others what they need to collect garbage.
+    Report,
+    /// Collects garbage, with the last reports.
+    Collect,
 }
 
 impl<C> Action<C> {
@@ -54,6 +59,7 @@ impl<C> Action<C> {
             Self::Reload => (abilities.saves, "save and load"),
             Self::Compact => (abilities.compacts, "compact"),
             Self::Crash(_) => (abilities.crashes, "crash"),
+            Self::Report | Self::Collect => (abilities.collects, "collect garbage"),
         };
         (!has).then_some(name)
     }
@@ -171,6 +177,10 @@ impl<'d, C: Clone> Drawing<'d, C> {
                     }
                     _ => Action::Edit(label, (self.generate)(random)),
                 },
+                17 if abilities.collects => {
+                    self.reports();
+                    Action::Collect
+                }
                 18 | 19 if abilities.crashes => Action::Crash(random.usize(..3)),
                 20 if abilities.saves => Action::Reload,
                 21 | 22 if abilities.undoes && self.mix == 1 => Action::Undo(label),
@@ -216,21 +226,13 @@ impl<'d, C: Clone> Drawing<'d, C> {
     /// Ends the schedule with the steps that sync and compact.
     pub(crate) fn finish(mut self) -> Vec<Step<C>> {
         self.sync();
+        if self.abilities.collects {
+            self.steps.extend((0..self.replicas).map(|at| Step(at, Action::Report)));
+            self.steps.extend((0..self.replicas).map(|at| Step(at, Action::Collect)));
+        }
         if self.abilities.compacts {
             self.steps.extend((0..self.replicas).map(|at| Step(at, Action::Compact)));
         }
         self.steps
     }
-}
-
-/// Draws so many steps, for a world that syncs its replicas by itself at the end.
-pub fn draw<C: Clone>(
-    abilities: Abilities,
-    seed: u64,
-    length: usize,
-    generate: &mut dyn FnMut(&mut Rng) -> C,
-) -> Vec<Step<C>> {
-    let mut drawing = Drawing::new(abilities, seed, generate);
-    drawing.mixed(length);
-    drawing.steps
 }

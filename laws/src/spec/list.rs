@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
-use crate::spec::{Spec, Variety, shown};
+use crate::spec::{Focus, Spec, Variety, shown};
 
 /// A drawn index from here on stands for the end of the list.
 const END: usize = 1_000;
@@ -123,6 +123,10 @@ macro_rules! list {
                     [0, END, random.usize(..8)][random.usize(..3)],
                     [CYRILLIC, CHINESE][random.usize(..2)],
                 )
+            }
+
+            fn generate_focused(&self, random: &mut Rng, _focus: Focus) -> ListCommand {
+                self.generate_varied(random, Variety::Hundreds)
             }
 
             fn generate_varied(&self, random: &mut Rng, variety: Variety) -> ListCommand {

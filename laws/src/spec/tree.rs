@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
 use crate::spec::register::expect_one_of;
-use crate::spec::{Spec, Variety, expect, shown};
+use crate::spec::{Focus, Spec, Variety, expect, shown};
+
+/// The drawn node that stands for the last one, which is a leaf.
+const LAST: u32 = u32::MAX;
 
 /// A command of a tree. Its nodes exist, its index is in range, and no node moves into its own subtree. A parent of `None` is
 /// the top level.
@@ -260,8 +263,28 @@ impl Spec for Tree {
         }
     }
 
+    fn generate_focused(&self, random: &mut Rng, focus: Focus) -> TreeCommand {
+        // The first and the last child are where an implementation often has a special case.
+        let index = [0, random.usize(..300), random.usize(..300)][random.usize(..3)];
+        let node = [LAST, 1, random.u32(..300), random.u32(..300)][random.usize(..4)];
+        // The first node is the first that was inserted, and stays at the top level.
+        let usual_parent = if focus == Focus::Breadth { 0 } else { LAST };
+        match self.generate(random) {
+            TreeCommand::Insert(..) => TreeCommand::Insert(0, Some(usual_parent), index),
+            TreeCommand::Move(..) if focus == Focus::Breadth && random.u8(..4) > 0 => {
+                TreeCommand::Move(node, Some(usual_parent), index)
+            }
+            TreeCommand::Move(_, parent, _) => TreeCommand::Move(node, parent.and(Some(random.u32(..300))), index),
+            TreeCommand::Remove(_) => TreeCommand::Remove(node),
+            TreeCommand::Write(..) => TreeCommand::Write(node, 0),
+        }
+    }
+
     fn fit(&self, command: &TreeCommand, before: &Vec<TreeNode>, number: usize) -> Option<TreeCommand> {
-        let pick = |nodes: &[TreeNode], drawn: u32| Some(nodes[(drawn as usize).checked_rem(nodes.len())?].name);
+        let pick = |nodes: &[TreeNode], drawn: u32| {
+            let node = if drawn == LAST { nodes.last()? } else { &nodes[(drawn as usize).checked_rem(nodes.len())?] };
+            Some(node.name)
+        };
         let destination = |nodes: &[TreeNode], parent: Option<u32>, index: usize| {
             let parent = parent.and_then(|drawn| pick(nodes, drawn));
             (parent, index % (nodes.iter().filter(|node| node.parent == parent).count() + 1))

@@ -5,7 +5,9 @@
 mod capabilities;
 mod crdts_crate;
 mod deep_bugs;
+mod garbage;
 mod joins_and_streaks;
 mod mutants;
 mod programs;
+mod rare_steps;
 mod shapes;

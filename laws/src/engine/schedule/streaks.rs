@@ -48,6 +48,30 @@ impl<C: Clone + Debug> Drawing<'_, C> {
         }
     }
 
+    /// Appends rounds in which each replica makes several edits, and then undoes several. Others' edits may arrive in between.
+    pub(crate) fn undo_streaks(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            for at in self.active.clone() {
+                let edits = self.random.usize(1..7);
+                self.edits(at, edits);
+            }
+            match self.random.u8(..4) {
+                0 => self.settle(),
+                1 => self.weighted(4),
+                _ => {}
+            }
+            for at in self.active.clone() {
+                for _ in 0..self.random.usize(..7) {
+                    let label = self.label();
+                    self.steps.push(Step(at, Action::Undo(label)));
+                }
+            }
+            if self.random.bool() {
+                self.settle();
+            }
+        }
+    }
+
     /// Appends edits of the example's kind. In one streak of three they also have its arguments.
     fn streak(&mut self, at: usize, edits: usize, example: &C) {
         let kind = kind_of(example);

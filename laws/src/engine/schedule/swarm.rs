@@ -15,6 +15,8 @@ enum Kind {
     Reload,
     Undo,
     Compact,
+    Collect,
+    Crash,
 }
 
 impl<C: Clone> Drawing<'_, C> {
@@ -101,6 +103,8 @@ impl<C: Clone> Drawing<'_, C> {
             // After an undo the specification is silent, so most runs have none.
             (Kind::Undo, self.abilities.undoes, [0, 0, 3]),
             (Kind::Compact, self.abilities.compacts, [0, 0, 1]),
+            (Kind::Collect, self.abilities.collects, [0, 2, 4]),
+            (Kind::Crash, self.abilities.crashes, [0, 1, 3]),
         ];
         let mut kinds = vec![Kind::Edit; self.random.usize(4..9)];
         for (kind, is_possible, weights) in optional {
@@ -125,6 +129,11 @@ impl<C: Clone> Drawing<'_, C> {
                 self.settle();
                 Action::Compact
             }
+            Kind::Collect => {
+                self.reports();
+                Action::Collect
+            }
+            Kind::Crash => Action::Crash(self.random.usize(..3)),
         };
         self.steps.push(Step(at, action));
     }
@@ -135,7 +144,7 @@ impl<C: Clone> Drawing<'_, C> {
         self.synced = self.steps.len();
     }
 
-    fn edits(&mut self, at: usize, count: usize) {
+    pub(super) fn edits(&mut self, at: usize, count: usize) {
         for _ in 0..count {
             self.step(at, Kind::Edit);
         }
@@ -145,7 +154,7 @@ impl<C: Clone> Drawing<'_, C> {
         self.labels.next().unwrap_or_default()
     }
 
-    fn any_active(&mut self) -> usize {
+    pub(super) fn any_active(&mut self) -> usize {
         self.active[self.random.usize(..self.active.len())]
     }
 }
