@@ -70,7 +70,7 @@ struct Players {
 
 impl Players {
     fn new() -> Self {
-        let service = Service::new(Leaderboard, |_| PartitionId::of_slot(0));
+        let service = Service::new(Leaderboard, PartitionId::of_key);
         Self {
             service,
             command_count: 0,
@@ -98,6 +98,7 @@ impl Clients for Players {
         };
         let (id, request) = requests.remove(0);
         self.requests_in_flight.insert(asked, id);
+        // The simulator runs one partition.
         Request { partition, ..request }
     }
 

@@ -53,7 +53,7 @@ use crate::quorum::Quorum;
 ///     }
 /// }
 ///
-/// let mut service = Service::new(Presence, |key| PartitionId::of_slot(u16::from(key[0])));
+/// let mut service = Service::new(Presence, PartitionId::of_key);
 /// let step = service.command(1, Command::Enter { room: "attic".into(), who: "ada".into() }, Quorum::default());
 /// let Step::Ask(requests) = step else { panic!("it has something to ask") };
 /// let (id, request) = &requests[0]; // for a core: Event::Client(id, request)
@@ -146,7 +146,7 @@ struct InFlightCommand<C> {
 }
 
 impl<A: Application> Service<A> {
-    /// Creates a service that maps keys to partitions with `partition_of`.
+    /// Creates a service that maps keys to partitions with `partition_of`, such as [`PartitionId::of_key`].
     pub fn new(application: A, partition_of: fn(&[u8]) -> PartitionId) -> Self {
         Self {
             application,

@@ -126,6 +126,8 @@ impl Capabilities {
     pub const DESCRIPTIONS: Self = Self(140_737_488_355_328);
     /// All capabilities of this build.
     pub const OURS: Self = Self::DESCRIPTIONS.with_earlier();
+    /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
+    pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -61,6 +61,7 @@ use crate::core::waiting::WaitingPieces;
 use crate::core::zones::ZoneLagSamples;
 use crate::error::StoreError;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
+use crate::key_hash::KeyGuard;
 use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::model::feed;
@@ -134,6 +135,9 @@ pub struct Core {
     folds_counters: bool,
     /// Whether all nodes have [`Capabilities::BUSY_NOTICES`](crate::Capabilities::BUSY_NOTICES).
     waits_for_busy_nodes: bool,
+    /// Whether [`Core::handle`] sends bundles to all members.
+    sends_own_bundles: bool,
+    key_guard: KeyGuard,
     /// Counts the memory held by reads that wait for other nodes.
     read_budget: ReadBudget,
     /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
@@ -295,6 +299,8 @@ impl Core {
             unreplicated_writes: unreplicated,
             storage_usage: Usage::default(),
             needs_incarnation: false,
+            sends_own_bundles: false,
+            key_guard: KeyGuard::default(),
             procedures: Arc::new(NoProcedures),
         })
     }
@@ -351,6 +357,9 @@ impl Core {
 
     /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
+        if self.sends_own_bundles {
+            return self.handle_with_bundles(now, event, store, out);
+        }
         self.turn(now, store, out).handle(event);
     }
 

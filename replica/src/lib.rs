@@ -45,7 +45,7 @@
 //! let (now, mut actions) = (Now { mono_ms: 0, wall_ms: 0 }, Vec::new());
 //! core.handle(now, Event::View(Arc::clone(cluster.view())), &store, &mut actions);
 //!
-//! let partition = PartitionId::of_slot(4180);
+//! let partition = PartitionId::of_key(b"cart");
 //! let operation = Operation::Write(Write::Set(b"milk".to_vec()));
 //! let request = Request::new(partition, "cart", operation);
 //! core.handle(now, Event::Client(RequestId(7), request), &store, &mut actions);
@@ -72,6 +72,8 @@ mod duplicate_id;
 mod error;
 mod hash_tree;
 mod id;
+#[doc(hidden)]
+pub mod key_hash;
 mod layout;
 mod message;
 mod model;
@@ -208,29 +210,33 @@ pub mod service {
 /// | When | The driver |
 /// |---|---|
 /// | the node starts | stores its [next](Incarnation::next) incarnation. It then creates both machines from its stored records and [`Members`], and calls [`Cluster::start`] |
+/// | it creates the core | calls [`Core::with_handovers`] and [`Core::refusing_foreign_keys`] |
 /// | it has [yet to join](Members::are_yet_to_join) | connects to any member, and calls [`Cluster::linked`] |
 /// | [`TICK_MS`] have passed | gives the core [`Event::Tick`] |
 /// | [`HEARTBEAT_MS`] have passed | calls [`Cluster::tick`] |
+/// | [`PING_MS`] have passed | calls [`Cluster::ping`], so that a frozen peer is bypassed long before heartbeats show it |
 /// | a peer sends a [`Message`] or [`Gossip`] | gives the core [`Event::Peer`], or calls [`Cluster::receive`] |
-/// | a client sends a request | gives the core [`Event::Client`], and later gets an [`Action::Answer`] with the same id |
+/// | a client sends a request | gives the core [`Event::Client`], and later gets an [`Action::Answer`] with the same id. A [`Service`] does that for the commands of an [`Application`] |
 /// | the core returns [`Action::Write`] | applies the [`Batch`] to its [`Store`] at once, and reports [`Event::Flushed`] when it is on disk |
 /// | the core returns [`Action::Filled`] or [`Action::Dropped`] | calls [`Cluster::set_filled`] |
 /// | the cluster returns [`ClusterAction::View`] | stores the member list, and gives the core [`Event::View`] |
 /// | either asks for a new incarnation | stores it, and gives the core [`Event::Reincarnate`] |
+/// | the node is to stop | declares [`Condition::Leaving`] with [`Cluster::set_condition`], and goes on until [`Core::has_handed_over`] |
 ///
 /// The network may lose, repeat and reorder messages. The disk must write each batch atomically, and in order.
 pub mod driver {
     #[doc(inline)]
     pub use crate::{
-        cluster::Cluster,
         cluster::interface::{ClusterAction, Gossip},
+        cluster::{Cluster, PING_MS},
         cluster_metadata::Decisions,
         core::{Action, Core, Durability, Event, MergeReport, Now, RequestId, RetryPolicy, Settings, TICK_MS},
         detector::HEARTBEAT_MS,
         error::{DAMAGED, StoreError},
         id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS},
         layout::{
-            DEFAULT_REPLICAS, Layout, LayoutChange, Member, Members, PartitionSet, Presence, Proposal, Replicas, View,
+            Condition, DEFAULT_REPLICAS, Layout, LayoutChange, Member, Members, PartitionSet, Presence, Proposal,
+            Replicas, View,
         },
         message::Message,
         placement::{Plan, Role},

@@ -67,6 +67,15 @@ impl Request {
         matches!(self.operation, Operation::Write(_) | Operation::Read(_))
     }
 
+    /// Returns whether it reads or writes its own key. A call names its keys itself, and a clear has none.
+    pub(crate) fn uses_its_key(&self) -> bool {
+        match &self.operation {
+            Operation::Write(Write::Call(_) | Write::Clear | Write::ClearNamespace(_)) => false,
+            Operation::Read(Read::Call(_)) => false,
+            _ => self.is_keyed(),
+        }
+    }
+
     /// Returns whether it lists or counts the keys of its partition, and asks for more than one node's knowledge.
     #[inline]
     pub(crate) fn is_listing(&self) -> bool {

@@ -105,6 +105,7 @@ use std::ops::ControlFlow;
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
+use crate::key_hash::KeyGuard;
 use crate::message::{ClockNote, LastEvent};
 use crate::model::feed::{CANCELLATIONS, RETRACTIONS};
 use crate::model::place::PlaceRef;
@@ -152,6 +153,7 @@ pub(crate) struct Partition {
     /// The partition's other replicas and previous owners, and the cluster's members.
     pub(crate) cluster: PartitionView,
     pub(crate) limits: Limits,
+    pub(crate) key_guard: KeyGuard,
     pub(crate) catch_up: CatchUp,
     /// Maps the numbers in records to actors.
     actors: ActorTable,
@@ -237,6 +239,7 @@ impl Partition {
             max_observed_counter: ObservedCounter::default(),
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
             limits,
+            key_guard: KeyGuard::default(),
             actors,
             meta: LiveMeta::new(meta),
             announced: Announced::default(),
@@ -299,6 +302,7 @@ impl Partition {
     pub(crate) fn replace_with(&mut self, mut copy: Self) {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
+        copy.key_guard = self.key_guard;
         copy.set_recording(self.removed.is_recording, &self.removed.unreachable);
         copy.feeds = self.feeds.take();
         copy.peers = std::mem::take(&mut self.peers);

@@ -1,16 +1,16 @@
 //! One node: a task that gives events to the two state machines, and performs their actions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use replica::driver::{
-    Action, Actor, Cluster, ClusterAction, Core, DEFAULT_REPLICAS, Event, HEARTBEAT_MS, Incarnation, Member, NodeId,
-    Now, PartitionId, PartitionSet, Presence, RequestId, Settings, TICK_MS, View,
+    Action, Actor, Cluster, ClusterAction, Condition, Core, DEFAULT_REPLICAS, Event, HEARTBEAT_MS, Incarnation, Member,
+    NodeId, Now, PING_MS, PartitionId, PartitionSet, Presence, RequestId, Settings, TICK_MS, View,
 };
-use replica::service::{Answer, Procedures, Request};
+use replica::service::{Application, Procedures, Quorum, Request, Service, Step};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -20,25 +20,43 @@ use crate::Outcome;
 use crate::disk::{Disk, Identity};
 use crate::network::{Frame, Network, Payload, Peer};
 
-struct Submission {
-    request: Request,
-    reply_to: oneshot::Sender<Answer>,
+/// A node that stops waits this long for its peers to take over.
+const HANDOVER_TIME: Duration = Duration::from_secs(30);
+
+/// A service's commands and procedures.
+pub(crate) trait App: Application<Command: Send, Reply: Send> + Procedures + Clone + 'static {}
+
+impl<A: Application<Command: Send, Reply: Send> + Procedures + Clone + 'static> App for A {}
+
+enum Order<A: App> {
+    Command(A::Command, Quorum, oneshot::Sender<A::Reply>),
+    Stop,
 }
 
 /// A running node, as the service sees it.
-pub(crate) struct Handle {
+pub(crate) struct Handle<A: App> {
     pub(crate) peer: Peer,
     pub(crate) view: watch::Receiver<Arc<View>>,
-    submissions: mpsc::Sender<Submission>,
+    orders: mpsc::Sender<Order<A>>,
     task: JoinHandle<()>,
 }
 
-impl Handle {
-    /// Any node takes any request, and forwards it if necessary.
-    pub(crate) async fn request(&self, request: Request) -> Outcome<Answer> {
-        let (reply_to, answer) = oneshot::channel();
-        self.submissions.send(Submission { request, reply_to }).await?;
-        Ok(answer.await?)
+impl<A: App> Handle<A> {
+    /// Any node takes any command, and forwards its requests if necessary.
+    pub(crate) async fn execute(&self, command: A::Command, quorum: Quorum) -> Outcome<A::Reply> {
+        let (reply_to, reply) = oneshot::channel();
+        self.orders.send(Order::Command(command, quorum, reply_to)).await.map_err(|_| "the node has stopped")?;
+        Ok(reply.await?)
+    }
+
+    /// Stops the node once its peers have taken over, so that none of their requests fails.
+    pub(crate) async fn stop(mut self) -> Outcome<Peer> {
+        self.orders.send(Order::Stop).await.map_err(|_| "the node has stopped")?;
+        if tokio::time::timeout(HANDOVER_TIME, &mut self.task).await.is_err() {
+            self.kill().await;
+            return Err("the node has stopped, but some peers have not confirmed its handover".into());
+        }
+        Ok(self.peer)
     }
 
     /// Stops the node without telling its peers.
@@ -50,7 +68,8 @@ impl Handle {
     }
 }
 
-struct Node {
+struct Node<A: App> {
+    service: Service<A>,
     core: Core,
     cluster: Cluster,
     identity: Identity,
@@ -58,20 +77,24 @@ struct Node {
     network: Network,
     view: watch::Sender<Arc<View>>,
     started_at: Instant,
-    last_request: RequestId,
-    waiting: BTreeMap<RequestId, oneshot::Sender<Answer>>,
+    last_command: u64,
+    waiting: BTreeMap<u64, oneshot::Sender<A::Reply>>,
+    /// The service's requests that the core has not been given yet.
+    requests: Vec<(RequestId, Request)>,
+    /// The peers that were sent a message of the core since the last ping.
+    used_links: BTreeSet<NodeId>,
     /// The partitions that have arrived since the last heartbeat, each with the placement under which it did.
     filled: BTreeMap<PartitionId, u64>,
 }
 
 /// Starts a node. With a new file it joins the cluster of `seed`, or else founds one. A new node replaces the member that had its address.
 /// A node that restarts must keep its address.
-pub(crate) async fn start(
+pub(crate) async fn start<A: App>(
     file: PathBuf,
     address: SocketAddr,
     seed: Option<Peer>,
-    procedures: Arc<dyn Procedures>,
-) -> Outcome<Handle> {
+    app: A,
+) -> Outcome<Handle<A>> {
     let listener = TcpListener::bind(address).await?;
     let (disk, stored) = Disk::open(&file)?;
     let new_actor = Actor { node: NodeId(uuid::Uuid::new_v4()), incarnation: Incarnation(0) };
@@ -88,25 +111,28 @@ pub(crate) async fn start(
     let cluster = Cluster::new(peer.id, own, identity.members.clone(), DEFAULT_REPLICAS).joined_in(identity.joined_in);
     let core = Core::new(identity.actor, Settings::default(), PartitionId::all(), &disk.store)?;
     let node = Node {
-        core: core.with_procedures(procedures),
+        service: Service::new(app.clone(), PartitionId::of_key),
+        core: core.with_procedures(Arc::new(app)).with_handovers().refusing_foreign_keys(PartitionId::of_key),
         view: watch::Sender::new(Arc::clone(cluster.view())),
         cluster,
         identity,
         disk,
         network: Network::new(peer.id, listener),
         started_at: Instant::now(),
-        last_request: RequestId(0),
+        last_command: 0,
         waiting: BTreeMap::new(),
+        requests: Vec::new(),
+        used_links: BTreeSet::new(),
         filled: BTreeMap::new(),
     };
     let view = node.view.subscribe();
-    let (submissions, submitted) = mpsc::channel(1_024);
+    let (orders, ordered) = mpsc::channel(1_024);
     let task = tokio::spawn(async move {
-        if let Err(why) = node.run(seed, submitted).await {
+        if let Err(why) = node.run(seed, ordered).await {
             eprintln!("the node at {} has stopped: {why}", peer.address);
         }
     });
-    Ok(Handle { peer, view, submissions, task })
+    Ok(Handle { peer, view, orders, task })
 }
 
 /// Returns the node's entry in the member list.
@@ -134,27 +160,55 @@ fn every(ms: u64) -> Interval {
     interval
 }
 
-impl Node {
-    async fn run(mut self, seed: Option<Peer>, mut submitted: mpsc::Receiver<Submission>) -> Outcome {
+impl<A: App> Node<A> {
+    async fn run(mut self, seed: Option<Peer>, mut orders: mpsc::Receiver<Order<A>>) -> Outcome {
+        let mut pings = every(PING_MS);
         let mut ticks = every(TICK_MS);
         let mut heartbeats = every(HEARTBEAT_MS);
         self.on_cluster(|cluster, _, out| cluster.start(out))?;
-        loop {
+        while !(self.core.has_handed_over() && self.waiting.is_empty()) {
             tokio::select! {
+                _ = pings.tick() => self.ping()?,
                 _ = ticks.tick() => self.on_core(Event::Tick)?,
                 _ = heartbeats.tick() => self.heartbeat(seed)?,
                 frames = self.network.receive() => frames.into_iter().try_for_each(|frame| self.receive(frame))?,
-                Some(Submission { request, reply_to }) = submitted.recv() => {
-                    self.last_request.0 += 1;
-                    self.waiting.insert(self.last_request, reply_to);
-                    self.on_core(Event::Client(self.last_request, request))?;
-                }
+                Some(order) = orders.recv() => self.obey(order)?,
+            }
+            self.finish_round()?;
+        }
+        Ok(())
+    }
+
+    fn obey(&mut self, order: Order<A>) -> Outcome {
+        let Order::Command(command, quorum, reply_to) = order else {
+            return self
+                .on_cluster(|cluster, now_ms, out| cluster.set_condition(Some(Condition::Leaving), now_ms, out));
+        };
+        self.last_command += 1;
+        self.waiting.insert(self.last_command, reply_to);
+        let step = self.service.command(self.last_command, command, quorum);
+        self.follow(step);
+        Ok(())
+    }
+
+    /// Starts the service's requests, and flushes what was written. A flush brings answers, and those may bring more requests.
+    fn finish_round(&mut self) -> Outcome {
+        loop {
+            for (id, request) in std::mem::take(&mut self.requests) {
+                self.on_core(Event::Client(id, request))?;
             }
             // The core acknowledges no write before this event. A busy service would flush on another thread.
-            while let Some(last) = self.disk.flush()? {
-                self.on_core(Event::Flushed(last))?;
+            match self.disk.flush()? {
+                Some(last) => self.on_core(Event::Flushed(last))?,
+                None if self.requests.is_empty() => return Ok(()),
+                None => {}
             }
         }
+    }
+
+    fn ping(&mut self) -> Outcome {
+        let used_links = std::mem::take(&mut self.used_links);
+        self.on_cluster(|cluster, now_ms, out| cluster.ping(now_ms, &|peer| used_links.contains(&peer), out))
     }
 
     fn now(&self) -> Now {
@@ -193,8 +247,14 @@ impl Node {
         for action in actions {
             match action {
                 Action::Write(batch) => self.disk.write(batch),
-                Action::Send(to, message) => self.network.send(to, Payload::Core(Box::new(message))),
-                Action::Answer(id, answer) => self.answer(id, answer),
+                Action::Send(to, message) => {
+                    self.used_links.insert(to);
+                    self.network.send(to, Payload::Core(Box::new(message)));
+                }
+                Action::Answer(id, answer) => {
+                    let step = self.service.answered(id, answer);
+                    self.follow(step);
+                }
                 Action::Filled(partition, placement) => _ = self.filled.insert(partition, placement),
                 Action::Dropped(partition) => dropped.push(partition),
                 Action::Amnesia(_) => needs_incarnation = true,
@@ -209,10 +269,16 @@ impl Node {
         self.on_cluster(|cluster, now_ms, out| cluster.set_filled(&dropped, Presence::Out, now_ms, out))
     }
 
-    fn answer(&mut self, id: RequestId, answer: Answer) {
-        if let Some(reply_to) = self.waiting.remove(&id) {
-            // The caller may have stopped waiting.
-            let _ = reply_to.send(answer);
+    fn follow(&mut self, step: Step<A::Reply>) {
+        match step {
+            Step::Ask(requests) => self.requests.extend(requests),
+            Step::Done(command, reply) => {
+                if let Some(reply_to) = self.waiting.remove(&command) {
+                    // The caller may have stopped waiting.
+                    let _ = reply_to.send(reply);
+                }
+            }
+            Step::Wait => {}
         }
     }
 

@@ -93,7 +93,9 @@ impl Partition {
         procedures: &dyn Procedures,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        let written = procedures.write(key, write, &mut Keys::new(self, txn, pending).unmetered())?;
+        let mut keys = Keys::new(self, txn, pending).unmetered();
+        let outcome = procedures.write(key, write, &mut keys);
+        let written = keys.finish(outcome)?;
         pending.outcome = written;
         Ok(())
     }

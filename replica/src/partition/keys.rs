@@ -11,7 +11,7 @@ mod strings;
 mod write;
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ops::ControlFlow;
 
 use crdt::{Hlc, reading};
@@ -40,6 +40,8 @@ use crate::store::Txn;
 /// A [cross-partition call](crate::CrossCall) has the keys of all partitions. Methods that take no key then refer to the
 /// partition of the key that was used last.
 ///
+/// A procedure must name only keys of its partition. [`Core::refusing_foreign_keys`](crate::Core::refusing_foreign_keys) checks that.
+///
 /// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
@@ -57,6 +59,8 @@ pub struct Keys<'a, 's> {
     /// The size of the keys and values written so far that are kept for sending to other replicas.
     delta_bytes: usize,
     open_key: RefCell<PlainKey>,
+    /// The reason that a key of another partition was refused.
+    refusal: OnceCell<String>,
 }
 
 /// The access that a call has.
@@ -85,6 +89,7 @@ impl<'a, 's> Keys<'a, 's> {
             memory_meter: meter,
             delta_bytes: 0,
             open_key: RefCell::default(),
+            refusal: OnceCell::new(),
         }
     }
 
@@ -96,6 +101,10 @@ impl<'a, 's> Keys<'a, 's> {
             && !self.open_key.try_borrow().is_ok_and(|open| open.is_in(self.partition(), &stored))
         {
             self.partitions.enter_key(&stored)?;
+        }
+        let partition = self.partitions.current();
+        if let Err(why) = partition.key_guard.check(&stored, partition.id) {
+            return Err(StoreError(self.refusal.get_or_init(|| why).clone()));
         }
         Ok(stored)
     }
@@ -146,6 +155,10 @@ impl<'a, 's> Keys<'a, 's> {
 
     /// The outcome of the call, or [`Failure::TooMuch`] if it went over its memory limit.
     pub(super) fn finish<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
+        // As a failure of the store it would be tried on the other owners, and the procedure may have ignored it.
+        if let Some(why) = self.refusal.get() {
+            return Err(Failure::Application(why.as_bytes().into()));
+        }
         self.memory_meter.finish(outcome)
     }
 

@@ -7,6 +7,7 @@ mod claims;
 mod clock_skew;
 mod conditions;
 mod counters;
+mod drivers;
 mod expiry;
 mod forwarding;
 mod handover;

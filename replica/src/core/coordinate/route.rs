@@ -53,6 +53,12 @@ impl Core {
     ) {
         let origin = caller.origin();
         let partition = request.partition;
+        if self.key_guard.0.is_some()
+            && request.uses_its_key()
+            && let Err(why) = self.key_guard.check(&request.key, partition)
+        {
+            return turn.out.push(origin.fail(Failure::Application(why.into_bytes().into())));
+        }
         if !self.pipelines.has_earlier(origin, partition) {
             let Some(ordinary) = self.try_fast(turn, caller, request) else { return };
             request = ordinary;

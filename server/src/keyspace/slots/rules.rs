@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crc::{Crc, Table};
+use replica::key_hash::{slot_of_hashed, tag_or_key};
 use replica::{ByteString, Namespace, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -15,23 +15,6 @@ pub(crate) const ONLY_SLOT: u16 = 0;
 /// With more automatic prefixes than this, the whole database is gathered.
 pub(crate) const MAX_AUTOMATIC_PREFIXES: usize = 32;
 const MAX_AUTOMATIC_PREFIX_BYTES: usize = 32;
-
-/// Returns the first `{tag}` of a key, or the key if it has none or that is empty.
-#[inline]
-fn tag_or_key(key: &[u8]) -> &[u8] {
-    let rest = memchr::memchr(b'{', key).map(|open| &key[open + 1..]);
-    let tag = rest.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
-    tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
-}
-
-#[inline]
-fn slot_of_hashed(hashed: &[u8]) -> u16 {
-    static XMODEM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&crc::CRC_16_XMODEM);
-    // `checksum` is too large to be inlined, and would read the algorithm's parameters for every key.
-    let mut digest = XMODEM.digest();
-    digest.update(hashed);
-    digest.finalize() % 16_384
-}
 
 /// Returns the slot of a key in Redis Cluster.
 #[inline]

@@ -265,10 +265,9 @@ impl Core {
         };
         let outcome = if reading.omits_own_copy || self.is_in_step(partition) || self.jobs.is_busy(partition) {
             let store = MemoryStore::new();
-            run(
-                &mut Partition::load(partition, self.me, self.settings.limits(), &store)?,
-                &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))),
-            )
+            let mut empty = Partition::load(partition, self.me, self.settings.limits(), &store)?;
+            empty.key_guard = self.key_guard;
+            run(&mut empty, &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))))
         } else {
             self.transact(turn, partition, run)
         };
