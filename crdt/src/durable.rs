@@ -11,6 +11,7 @@ pub(crate) mod mirror;
 pub(crate) mod options;
 pub(crate) mod storage;
 mod subscribers;
+mod yielding;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -27,12 +28,13 @@ use crate::durable::migration::upkeep::Upkeep;
 use crate::durable::options::{OpenError, Options};
 use crate::durable::storage::{Directory, Storage};
 use crate::durable::subscribers::Subscribers;
+use crate::durable::yielding::Yielding;
 use crate::kernel::runs::overlap;
 use crate::kernel::stable::Keep;
 use crate::kernel::store::Purpose;
 use crate::kernel::undo::{Direction, Effect, UndoStack};
-use crate::sync::Syncable;
 use crate::sync::history::{Advance, History, Update, Version};
+use crate::sync::{Connection, Syncable};
 use crate::{Delta, Digest, Edit, Error, Replica, State, StoreBytes, SyncError};
 
 /// A replica of an object of type `S` that is kept in storage. Reads go to the type, as in `todos.get("milk")`.
@@ -69,6 +71,7 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     /// Set if edits are queued like other records.
     deferral: Option<Deferral<S>>,
     defaults: Option<Overlay<S>>,
+    yielding: Yielding<S>,
     /// Whether it is a device, which leaves most repairs to its node.
     has_node: bool,
     migrations: Upkeep,
@@ -179,6 +182,7 @@ where
             dropped_bytes,
             deferral,
             defaults,
+            yielding: Yielding::new(),
             has_node,
             migrations: Upkeep::default(),
             jumps: 0,
@@ -304,6 +308,7 @@ where
 
     /// Stores the edits that complete the merges since the last call. They cannot be undone.
     pub(crate) fn repair(&mut self) -> Result<(), Error<A>> {
+        self.settle_defaults()?;
         if let Some(defaults) = self.defaults.as_ref().filter(|it| it.shown.is_some())
             && defaults.is_repair(self.replica.state())
         {
@@ -383,6 +388,7 @@ where
             let wall_ms = (self.options.clock)();
             self.observe_migrations(delta);
             self.store_own(delta, wall_ms)?;
+            self.observe_defaults(delta, None);
             self.take(delta);
         }
         self.repair()
@@ -399,6 +405,7 @@ where
             return self.check(&delta, false);
         }
         self.check(&delta, false)?;
+        self.meet_state(other)?;
         // Unlike a delta, a whole state tells which of the dots that it lacks were removed there.
         self.replica.observe_state(other);
         self.apply(&delta)
@@ -593,6 +600,14 @@ where
         Ok(&self.history.version)
     }
 
+    fn may_take_back_all(&self) -> bool {
+        self.has_only_initial_changes()
+    }
+
+    fn meet(&mut self, theirs: &Version<A>) -> Result<Connection, Error<A>> {
+        self.meet_peer(theirs)
+    }
+
     fn with_state<R>(&mut self, read: impl FnOnce(&State<S>) -> R) -> Result<R, Error<A>> {
         Ok(read(self.state()))
     }
@@ -609,6 +624,7 @@ where
                         self.drop_bases(0);
                     }
                 }
+                self.observe_defaults(&delta, Some(&change));
                 (Advance::Change(change), delta)
             }
             Update::Patch(version, patch) => {
@@ -620,6 +636,7 @@ where
                     self.erase(&version);
                 }
                 self.jumps += 1;
+                self.observe_defaults(&patch.delta, None);
                 (Advance::Jump(version), patch.delta)
             }
         };

@@ -103,6 +103,9 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
+// The code that `#[derive(Crdt)]` writes names this crate.
+extern crate self as crdt;
+
 mod btree;
 mod bytes;
 mod cell;
@@ -113,6 +116,10 @@ pub mod hub;
 mod kernel;
 #[cfg(feature = "laws")]
 pub mod laws;
+// An optimized build instantiates its own copies.
+#[cfg(all(debug_assertions, feature = "derive", any(unix, windows), not(test)))]
+#[doc(hidden)]
+pub mod precompiled;
 pub mod prelude;
 mod sequence;
 #[cfg(feature = "serde")]

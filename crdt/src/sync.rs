@@ -8,12 +8,18 @@ pub(crate) mod history;
 mod message;
 pub(crate) mod session;
 
+use std::sync::Arc;
+
 use crate::sync::history::{History, Update, Version};
 use crate::sync::session::SyncSession;
 use crate::{Error, State, StoreBytes, SyncError};
 
 /// The actor type of a replica.
 pub(crate) type ActorOf<R> = <<R as Syncable>::Store as crate::DotStore>::Actor;
+
+/// Tells a replica that one of its sessions is still open, by the number of its copies.
+#[derive(Clone, Debug, Default)]
+pub struct Connection(pub(crate) Arc<()>);
 
 /// A replica that can take part in the sync protocol: a [`Durable`](crate::Durable) or a [`Stored`](crate::Stored).
 pub trait Syncable {
@@ -27,6 +33,18 @@ pub trait Syncable {
     /// Returns the version, which need not be durable.
     #[doc(hidden)]
     fn version(&mut self) -> Result<&Version<ActorOf<Self>>, Error<ActorOf<Self>>>;
+
+    /// Returns whether [`Self::meet`] may drop all changes. A peer must not be told of them before that.
+    #[doc(hidden)]
+    fn may_take_back_all(&self) -> bool {
+        false
+    }
+
+    /// Takes the version with which a peer begins a session. The session keeps the result.
+    #[doc(hidden)]
+    fn meet(&mut self, _theirs: &Version<ActorOf<Self>>) -> Result<Connection, Error<ActorOf<Self>>> {
+        Ok(Connection::default())
+    }
 
     /// Reads the whole state.
     #[doc(hidden)]

@@ -44,6 +44,10 @@ pub struct Defaults<'d, A> {
     /// The context of the object.
     seen: &'d CausalContext<A>,
     pub(crate) legacy: Option<Legacy<A>>,
+    /// Whether the defaults are stored ones, whose dots are their names.
+    pub(crate) has_names: bool,
+    /// Whether the walk has passed a marker that the object has.
+    has_met_marker: bool,
     /// The hash of the current path.
     path: u64,
     /// Whether the current place must not get its defaults, because something else is there or they were removed.
@@ -80,6 +84,8 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
             actor,
             seen,
             legacy,
+            has_names: false,
+            has_met_marker: false,
             path,
             is_closed,
             names,
@@ -143,11 +149,20 @@ impl<'d, A: ActorBytes> Defaults<'d, A> {
         let marker = self.dot(Range::Contents, None, 0);
         let is_known = self.has_seen(&marker);
         self.markers.extend((!is_known).then_some(marker));
+        self.has_met_marker |= is_known;
         is_known
+    }
+
+    /// Returns whether the object has a marker of any place in a default below the current place.
+    pub(crate) fn has_marker_in<S: StoreBytes<Actor = A>>(&self, label: &[u8], default: &S) -> bool {
+        let mut walk = Self { path: self.path, ..Self::new(self.actor.clone(), self.seen, None) };
+        walk.under(label, false, |walk| default.each_default([None; 2], walk));
+        walk.has_met_marker
     }
 
     /// Gives a drafted dot its name. `is_taken` says whether its place holds something of 0.3.0 or of an edit.
     pub(crate) fn name(&mut self, (old, new): (Dot<A>, Dot<A>), twin: Option<Dot<A>>, is_wanted: bool, is_taken: bool) {
+        let new = if self.has_names { old.clone() } else { new };
         let equal = self.legacy.as_ref().filter(|it| it.is_equal).map(|it| Dot::new(it.actor.clone(), old.counter));
         match (self.has_seen(&new), equal.or(twin)) {
             (true, Some(twin)) => push_pair(&mut self.twins, new.clone(), 1, twin),

@@ -139,7 +139,7 @@ impl<A: ActorBytes + From<ActorId> + Send + 'static, S: StoreBytes<Actor = A>> O
                 .for_each(|(it, run)| dots.insert_run(it.clone(), run));
             !dots.is_empty() && stored.may_begin_with(actor) && stored.part(&dots).latest() == Hlc(0)
         };
-        let timeless = version.actors().filter(|actor| (version.of(actor).count, version.of(actor).at_ms) == (1, 0));
+        let timeless = version.actors().filter(|actor| version.of(actor).may_be_initial());
         timeless.into_iter().find(is_initial).map(|actor| Legacy { actor: actor.clone(), is_equal: false })
     }
 
@@ -291,6 +291,20 @@ mod tests {
             assert_eq!(events.try_iter().count(), 1);
             assert_eq!(new.undo(), Ok(true));
             assert_eq!(new.to_string(), "Hi");
+        }
+    }
+
+    #[test]
+    fn defaults_of_the_earlier_release_yield_to_data_in_use() {
+        for is_reopened in [false, true] {
+            let hello = |text: &mut Edit<'_, Text>| text.push("Write here");
+            let (mut old, mut used) = (of_release(&hello), Durable::<Text, _>::in_memory());
+            if is_reopened {
+                old.initialize(hello).unwrap();
+            }
+            used.edit(|text| text.push("my notes")).unwrap();
+            sync(&mut old, &mut used).unwrap();
+            assert_eq!([old.to_string(), used.to_string()], ["my notes"; 2]);
         }
     }
 

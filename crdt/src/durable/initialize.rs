@@ -12,7 +12,7 @@ use crate::durable::log::Record;
 use crate::sync::history::Advance;
 use crate::{Edit, Error, Storage, StoreBytes};
 
-fn actor_of(delta: &[u8]) -> ActorId {
+pub(super) fn actor_of(delta: &[u8]) -> ActorId {
     ActorId(xxh3_64(delta))
 }
 
@@ -30,8 +30,8 @@ where
     /// default, it appears once. If an edit removes it, no version of the app brings it back. `change` runs on an empty
     /// object, and cannot be undone.
     ///
-    /// Once it is stored, the default of a counter, text or list adds to what another replica has written there without it. So use
-    /// [`Self::show_defaults`] for a default that a later version of the app gives to an existing field.
+    /// Stored defaults yield to data in use. If a new replica syncs with one that has edits, it keeps only the defaults that
+    /// show beside those. A default in which a user has already written, such as a text, stays beside what others wrote there.
     ///
     /// ```
     /// use crdt::prelude::*;
@@ -83,9 +83,10 @@ where
         if first.is_empty() {
             return Ok(false);
         }
-        let is_new = self.history.version.is_empty();
+        let is_new = self.is_new();
         let bytes = first.to_bytes();
         let id = legacy_actor(&bytes);
+        self.yielding.legacy_actor = Some(id.into());
         if let Some(mut overlay) = Overlay::new(&first, id.into()) {
             overlay.identify_nodes(self.state(), &change)?;
             overlay.shown = self.defaults.take().and_then(|old| old.shown);
@@ -105,10 +106,19 @@ where
         &mut self,
         actor_of: impl FnOnce(&mut Self, &[u8]) -> ActorId,
     ) -> Result<(), Error<A>> {
-        let Some(defaults) = &self.defaults else { return Ok(()) };
-        if !self.history.version.is_empty() || defaults.pending.is_empty() {
-            return Ok(());
-        }
+        if self.is_new() { self.store_pending_defaults(actor_of) } else { Ok(()) }
+    }
+
+    fn is_new(&self) -> bool {
+        self.history.version.is_empty() && !self.yielding.is_waiting()
+    }
+
+    /// Stores the defaults that show as an initial change.
+    pub(super) fn store_pending_defaults(
+        &mut self,
+        actor_of: impl FnOnce(&mut Self, &[u8]) -> ActorId,
+    ) -> Result<(), Error<A>> {
+        let Some(defaults) = self.defaults.as_ref().filter(|it| !it.pending.is_empty()) else { return Ok(()) };
         let delta = defaults.pending.to_bytes();
         let actor = actor_of(self, &delta);
         self.log_initial_change(actor, delta)?;

@@ -25,6 +25,11 @@ pub(crate) struct Head {
 }
 
 impl Head {
+    /// Returns whether its actor has one change, which has no time. So it is with the change that stores default values.
+    pub(crate) fn may_be_initial(self) -> bool {
+        self.count == 1 && self.at_ms == 0
+    }
+
     fn write(self, out: &mut Vec<u8>) {
         put_varint(self.count, out);
         out.extend(self.hash.to_le_bytes());

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use crate::bytes::frame::{self, Broken, MAX_PAYLOAD_BYTES};
-use crate::sync::Syncable;
 use crate::sync::history::{Change, Update, Version};
 use crate::sync::message::Message;
+use crate::sync::{Connection, Syncable};
 use crate::{Delta, Digest, State, StoreBytes, SyncError};
 
 /// The default limit on a received message.
@@ -41,6 +41,8 @@ pub struct SyncSession<S: StoreBytes> {
     stored: Option<Version<S::Actor>>,
     /// That version, with all that is on its way to the peer.
     sent: Version<S::Actor>,
+    /// It is set with the peer's `Hello`, and dropped with a failure.
+    connection: Option<Connection>,
     digest: Digesting<S>,
     owes_digest: bool,
     /// Received bytes that are no whole frame yet.
@@ -82,6 +84,7 @@ impl<S: StoreBytes> SyncSession<S> {
             told: None,
             stored: None,
             sent: Version::default(),
+            connection: None,
             digest: Digesting::No,
             owes_digest: false,
             inbox: Vec::new(),
@@ -158,14 +161,19 @@ impl<S: StoreBytes> SyncSession<S> {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, SyncError<S::Actor>>,
     ) -> Result<T, SyncError<S::Actor>> {
-        self.failure.clone().map_or_else(|| work(self), Err).inspect_err(|why| self.failure = Some(why.clone()))
+        self.failure.clone().map_or_else(|| work(self), Err).inspect_err(|why| {
+            self.failure = Some(why.clone());
+            self.connection = None;
+        })
     }
 
     fn messages(&mut self, replica: &mut impl Syncable<Store = S>) -> Result<Vec<Message<S>>, SyncError<S::Actor>> {
         let (version, mut messages) = (replica.history()?.version.clone(), Vec::new());
         let told = self.told.get_or_insert_with(|| {
-            messages.push(Message::Hello(version.clone()));
-            version.clone()
+            let is_undecided = self.stored.is_none() && replica.may_take_back_all();
+            let certain = if is_undecided { Version::default() } else { version.clone() };
+            messages.push(Message::Hello(certain.clone()));
+            certain
         });
         if self.stored.is_none() {
             return Ok(messages);
@@ -210,7 +218,11 @@ impl<S: StoreBytes> SyncSession<S> {
             return Err(SyncError::Damaged("a session must start with one greeting".to_owned()));
         }
         match message {
-            Message::Hello(version) | Message::Have(version) => self.learn(&version, replica)?,
+            Message::Hello(version) => {
+                self.connection = Some(replica.meet(&version)?);
+                self.learn(&version, replica)?;
+            }
+            Message::Have(version) => self.learn(&version, replica)?,
             Message::Changes(changes) => changes.into_iter().try_for_each(|change| self.take(change, replica))?,
             Message::AskDigest => self.owes_digest = true,
             Message::Digest(digest) => self.digest = Digesting::Received(digest),

@@ -4,6 +4,7 @@
 mod defaults;
 mod model;
 mod moves;
+mod new_installs;
 mod sets;
 mod steps;
 

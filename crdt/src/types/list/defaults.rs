@@ -35,13 +35,24 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
         let elements = self.default_elements(stored[1], walk, id_of);
         let slots = stored[0].map(|list| held(&list.slots)).unwrap_or_default();
         let is_taken = stored[1].is_some_and(|list| walk.legacy.is_some() && !list.is_bottom());
-        // A compaction may have dropped the slots of the defaults, but not the marker.
-        let is_open = walk.mark() || slots.is_empty() || !from_counter(&slots, FIRST_DEFAULT).is_empty();
+        // An edit inside an element has no slot, and is alone in the part that tells whether stored defaults are in use.
+        let is_unwritten = if walk.has_names { stored[0].is_none_or(Self::is_bottom) } else { slots.is_empty() };
+        // A compaction may have dropped the slots of the defaults, but not the marker. Earlier releases also marked a list that
+        // was written without its defaults, and the places in those.
+        let was_refused = |it: &Element<'_, S>| {
+            !walk.has_seen(&it.name) && it.twin.is_none() && walk.has_marker_in(&it.identity.to_le_bytes(), it.value)
+        };
+        let refused: Vec<Dot<A>> = elements.iter().filter(|it| was_refused(it)).map(|it| it.name.clone()).collect();
+        let had_defaults = walk.is_marked() && refused.is_empty();
+        let is_open = had_defaults || is_unwritten || !from_counter(&slots, FIRST_DEFAULT).is_empty();
+        if is_open || walk.legacy.is_some() {
+            walk.mark();
+        }
         let is_open = is_open && (stored[1].is_none_or(|list| walk.legacy_among(&held(&list.slots)).is_empty()));
         // An element without an id may be another version of one that is stored.
         let is_ours = |id: &ItemId<A>| id.0.counter < FIRST_DEFAULT || elements.iter().any(|it| it.name == id.0);
         let has_others = stored[0].is_some_and(|list| !list.items.entries().keys().all(is_ours));
-        let is_wanted = |it: &Element<'_, S>| is_open && (it.has_id || !has_others);
+        let is_wanted = |it: &Element<'_, S>| is_open && (it.has_id || !has_others) && !refused.contains(&it.name);
         let has_news = elements.iter().any(|it| is_wanted(it) && !walk.has_seen(&it.name));
         let first_twin = walk.twins.len();
         self.name_slots(&elements, walk, has_news, is_taken);
@@ -103,7 +114,7 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
         let present = self.items.entries().iter().filter(|(_, item)| !item.present.is_empty());
         let elements = present.enumerate().map(|(index, (id, item))| {
             let (identity, has_id, twin) = element(index, id.0.counter, &item.value);
-            let name = walk.dot(Range::Contents, None, identity);
+            let name = if walk.has_names { id.0.clone() } else { walk.dot(Range::Contents, None, identity) };
             Element { id, value: &item.value, identity, has_id, name, twin }
         });
         elements.collect()

@@ -39,6 +39,9 @@ struct Twin<A> {
 impl<A: ActorBytes, S: StoreBytes<Actor = A>> Tree<S> {
     /// Returns for each node the id that it has as a default.
     fn identities(&self, walk: &Defaults<'_, A>) -> BTreeMap<NodeId, NodeId> {
+        if walk.has_names {
+            return self.nodes.iter().map(|(id, _)| (*id, *id)).collect();
+        }
         let mut identities = BTreeMap::<NodeId, NodeId>::new();
         let mut counts = BTreeMap::<u64, u64>::new();
         for (id, value) in self.iter() {
