@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "transactions",
             "feed_reader procedures",
             "feed_calls map_reduce slot_calls snapshot_calls",
-            "scripting",
+            "describe scripting",
             "data",
             "monitoring eviction one_state",
             "requests",
@@ -55,7 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "core coverage",
             "capabilities duplicate_id partition",
             "cluster pack",
-            "application cluster_metadata message",
+            "application cluster_metadata key_hash message",
             "operation",
             "store",
             "wal",
@@ -87,6 +87,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crdt/src",
         &[
+            "precompiled",
             "hub laws prelude serde_form serde_view",
             "durable",
             "types",
@@ -371,8 +372,13 @@ fn long_tier_names_every_test_program() {
 #[test]
 fn server_and_test_drivers_take_their_features_from_one_function() {
     let switches = ["use_wal", "log_splices", "send_patches", "send_digests", "set_moves_keys"];
-    // The first only checks that partitions load, and the second has an example of the plainest driver.
-    let without_features = ["server/src/serve/recovery.rs", "replica/src/lib.rs", "replica/examples/seats/node.rs"];
+    // The first only checks that partitions load. The others show and test the drivers that users write.
+    let without_features = [
+        "server/src/serve/recovery.rs",
+        "replica/src/lib.rs",
+        "replica/examples/seats/node.rs",
+        "replica/tests/all/nodes/drivers.rs",
+    ];
     for (path, text) in ["replica", "server", "tests"].into_iter().flat_map(|folder| files(folder, "rs")) {
         if path.starts_with("replica/src/core") || without_features.iter().any(|it| path.ends_with(it)) {
             continue;

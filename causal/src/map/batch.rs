@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use crate::map::{Header, ReplicatedMap, Row};
 
-/// What an operation changes: the header and some rows. The app must store them all in one transaction.
+/// The changes of an operation: the header and some rows. The app must store them all in one transaction.
 ///
 /// The map changes only by [`Self::store`] or [`Self::commit`]. If the batch is dropped, the operation has not happened.
 #[derive(Debug)]

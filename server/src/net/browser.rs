@@ -1,4 +1,4 @@
-//! What an HTTP server needs to face browsers: the check of a request's origin, and a policy for its own page.
+//! Guards for an HTTP server that faces browsers: the check of a request's origin, and a policy for its own page.
 
 use std::net::IpAddr;
 
