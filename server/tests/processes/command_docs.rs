@@ -110,13 +110,13 @@ fn handlers_take_every_documented_option() {
 
 /// Adds the words that the handlers in a folder compare their arguments with.
 fn add_keywords(folder: &Path, keywords: &mut BTreeSet<String>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
+    for entry in std::fs::read_dir(folder).expect("the folder of the docs") {
+        let path = entry.expect("an entry").path();
         if path.is_dir() {
             add_keywords(&path, keywords);
             continue;
         }
-        for line in std::fs::read_to_string(&path).unwrap().lines() {
+        for line in std::fs::read_to_string(&path).expect("a page").lines() {
             let compared = line.split(".is(").skip(1).filter_map(|call| call.split(')').next());
             let matched = line.split_once("=>").map(|(pattern, _)| pattern);
             for literal in compared.chain(matched).flat_map(|code| code.split('"').skip(1).step_by(2)) {
@@ -161,7 +161,7 @@ fn help_lists_each_subcommand_with_its_syntax_and_its_own_summary() {
 }
 
 fn help_of(redis_cli: &str, node: &Process, topic: &str) -> String {
-    let port = node.address.rsplit(':').next().unwrap();
+    let port = node.address.rsplit(':').next().expect("a port");
     // redis-cli asks for the documentation only on a terminal, which this variable feigns. There it does not see its input end.
     let script = format!("printf 'help {topic}\\rquit\\r' | FAKETTY_WITH_PROMPT=1 timeout 60 {redis_cli} -p {port}");
     let mut shell = Command::new("sh");

@@ -142,7 +142,7 @@ fn next_payload(subscriber: &mut Client) -> String {
 /// Receives reports until one is of this key.
 fn report_of(subscriber: &mut Client, key: &str) -> Value {
     loop {
-        let report: Value = serde_json::from_str(&next_payload(subscriber)).unwrap();
+        let report: Value = serde_json::from_str(&next_payload(subscriber)).expect("a report is JSON");
         if report["key"] == key {
             return report;
         }
