@@ -6,7 +6,9 @@
 //! - *A removal has a dot*, and stays in its row until every known peer has it. Otherwise equal clocks could hide it.
 //! - *A peer that lacks a dot of the truncated log gets all rows.* A key that is not among them was removed.
 //! - *The clock is stored in one transaction with the rows*, and nothing is sent before that.
-//! - *Each start writes as a new [`Writer`]*, so a restored backup or a copy cannot reuse a dot.
+//! - *Each start writes as a new [`Writer`]*, so a restored backup or a copy cannot reuse a dot. So does the write after
+//!   one that was not committed, because a backup may have that.
+//! - *A device that hears of its own id from elsewhere takes a new one.* It is a restored backup or a copy.
 
 mod batch;
 mod clock;
@@ -55,7 +57,7 @@ pub struct ReplicatedMap<K, V> {
     rows: BTreeMap<K, Row<V>>,
     /// The key of each dot in the rows.
     log: BTreeMap<Dot<Writer>, K>,
-    /// The random number of this start.
+    /// The random number of this start, or one that is derived from it.
     nonce: ActorId,
     /// The keys of batches that were not committed. Storage may have those batches, so the next one overwrites their rows.
     uncertain: BTreeSet<K>,
@@ -64,7 +66,8 @@ pub struct ReplicatedMap<K, V> {
 impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
     /// Opens the map from the header and all rows that its batches have stored. A new device has `None` and no rows.
     ///
-    /// They may come from a backup, or from another device. Only one map may be open on one storage at a time.
+    /// They may come from a backup, or from another device. Only one map may be open on one storage at a time. Storage must return
+    /// keys and values exactly as it got them.
     ///
     /// # Errors
     /// [`MapError::RowsDiffer`], or [`MapError::NoRandomNumbers`].
@@ -143,15 +146,30 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
         }
         // A peer that lacks an earlier removal of this key lacks the new dot too, so the row needs no other.
         let mut row = Row { values, removals: DotFun::new() };
-        let dot = header.mint(self.nonce);
+        // Only a commit gives the nonce back. Storage may have the dot without one, so it must never be minted again.
+        let nonce = self.take_nonce();
+        let dot = header.mint(nonce);
         match value {
             Some(value) => row.values.insert(dot, value),
             None => row.removals.insert(dot, ()),
         }
-        Batch::new(self, header, BTreeMap::from([(key, row)]))
+        Batch::new(self, header, BTreeMap::from([(key, row)])).with_nonce(nonce)
     }
 
-    /// Returns the id of this device. A restored backup has the id of its original.
+    /// Returns the nonce, and replaces it with another that is as random.
+    fn take_nonce(&mut self) -> ActorId {
+        let next = ActorId(self.nonce.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        core::mem::replace(&mut self.nonce, next)
+    }
+
+    /// Returns the key whose row has a dot, such as that of a [`MapError::DoubleSpent`].
+    #[must_use]
+    pub fn key_of(&self, dot: &Dot<Writer>) -> Option<&K> {
+        self.log.get(dot)
+    }
+
+    /// Returns the id of this device, which stays once a batch is stored. A restored backup or a copy takes a new one when a
+    /// sync shows it that its original has gone on.
     #[must_use]
     pub fn device(&self) -> ActorId {
         self.header.device
@@ -170,9 +188,9 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
         Batch::new(self, header, BTreeMap::new())
     }
 
-    /// Drops all removals from the log. That is always safe: a peer that lacks any change of today gets all rows once.
+    /// Drops all removals from the log. That is always safe: a peer that lacks any earlier change gets all rows once.
     ///
-    /// [`Self::receive`] and [`Self::retire`] drop those that every peer has, so most apps need not call it.
+    /// [`Self::receive`] and [`Self::retire`] drop those that every peer has, so only a device that never receives needs it.
     pub fn truncate(&mut self) -> Batch<'_, K, V> {
         let mut header = self.header.clone();
         header.truncate(&self.header.logged);

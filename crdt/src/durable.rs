@@ -388,7 +388,6 @@ where
             let wall_ms = (self.options.clock)();
             self.observe_migrations(delta);
             self.store_own(delta, wall_ms)?;
-            self.observe_defaults(delta, None);
             self.take(delta);
         }
         self.repair()
@@ -408,6 +407,7 @@ where
         self.meet_state(other)?;
         // Unlike a delta, a whole state tells which of the dots that it lacks were removed there.
         self.replica.observe_state(other);
+        self.observe_state_of_defaults(&delta);
         self.apply(&delta)
     }
 
@@ -624,7 +624,7 @@ where
                         self.drop_bases(0);
                     }
                 }
-                self.observe_defaults(&delta, Some(&change));
+                self.observe_change_of_defaults(&delta, &change);
                 (Advance::Change(change), delta)
             }
             Update::Patch(version, patch) => {
@@ -636,7 +636,7 @@ where
                     self.erase(&version);
                 }
                 self.jumps += 1;
-                self.observe_defaults(&patch.delta, None);
+                self.observe_patch_of_defaults(&patch.delta, &version);
                 (Advance::Jump(version), patch.delta)
             }
         };

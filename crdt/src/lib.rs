@@ -103,7 +103,8 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-// The code that `#[derive(Crdt)]` writes names this crate.
+// The code that `#[derive(Crdt)]` writes for `precompiled` names this crate.
+#[cfg(all(debug_assertions, feature = "derive", any(unix, windows), not(test)))]
 extern crate self as crdt;
 
 mod btree;

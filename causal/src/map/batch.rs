@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use crate::ActorId;
 use crate::map::{Header, ReplicatedMap, Row};
 
 /// The changes of an operation: the header and some rows. The app must store them all in one transaction.
@@ -14,6 +15,8 @@ pub struct Batch<'m, K, V> {
     header: Header,
     /// An empty row stands for its deletion.
     rows: BTreeMap<K, Row<V>>,
+    /// The nonce with which it has minted a dot.
+    nonce: Option<ActorId>,
 }
 
 impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
@@ -35,7 +38,11 @@ impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
             header.checksum ^= map.rows.get(key).map_or(0, Row::checksum) ^ row.checksum();
         }
         map.uncertain.extend(rows.keys().cloned());
-        Self { map, header, rows }
+        Self { map, header, rows, nonce: None }
+    }
+
+    pub(super) fn with_nonce(self, nonce: ActorId) -> Self {
+        Self { nonce: Some(nonce), ..self }
     }
 
     /// Returns the header, which replaces the stored one.
@@ -70,8 +77,9 @@ impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
 
     /// Changes the map. Call it once the batch is stored, if the storage is asynchronous or there is none.
     pub fn commit(self) {
-        let Self { map, header, rows } = self;
+        let Self { map, header, rows, nonce } = self;
         map.header = header;
+        map.nonce = nonce.unwrap_or(map.nonce);
         map.uncertain.clear();
         for (key, row) in rows {
             map.set_row(key, row);

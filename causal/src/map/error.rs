@@ -9,13 +9,14 @@ use crate::map::Writer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MapError {
-    /// The rows are not those that were stored with the header.
+    /// The rows are not those that were stored with the header. Restore a backup, or open a new map and sync it.
     RowsDiffer,
     /// The changes answer a clock that this device does not have. Send its clock again.
     OtherClock,
     /// No map has made these changes.
     Malformed,
-    /// Two values have one dot: two starts had the same random number, or a value differs from its stored or sent copy.
+    /// Two values have one dot: two starts had the same random number, or a key or value differs from its stored or sent copy.
+    /// [`ReplicatedMap::key_of`](crate::ReplicatedMap::key_of) finds the row, and a write to it ends the error.
     DoubleSpent(DoubleSpentDot<Writer>),
     /// The operating system has no random numbers.
     NoRandomNumbers,
@@ -31,7 +32,7 @@ impl fmt::Display for MapError {
             Self::Malformed => f.write_str("the changes are damaged: a key or a dot comes twice, or a dot is not in their clock"),
             Self::DoubleSpent(DoubleSpentDot(dot)) => write!(
                 f,
-                "the write {dot} has two values: two starts had the same random number, or a value was changed in storage"
+                "the write {dot} has two values: two starts had the same random number, or a key or value was changed in storage or in transit"
             ),
             Self::NoRandomNumbers => f.write_str("the operating system has no random numbers"),
         }

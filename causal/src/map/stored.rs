@@ -50,6 +50,8 @@ impl<V> Row<V> {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Header {
     pub(super) device: ActorId,
+    /// The id that it had before it learned that it is a restored backup or a copy.
+    pub(super) former: Option<ActorId>,
     /// With each dot it has all that its writer had seen, because a sync takes in all that the sender has.
     pub(super) clock: CausalContext<Writer>,
     /// The dots of the clock that are not truncated.
@@ -63,7 +65,7 @@ pub struct Header {
 impl Header {
     pub(super) fn of_new_device(device: ActorId) -> Self {
         let (clock, logged) = (CausalContext::new(), CausalContext::new());
-        Self { device, clock, logged, peers: Watermarks::new([]), checksum: 0 }
+        Self { device, former: None, clock, logged, peers: Watermarks::new([]), checksum: 0 }
     }
 
     /// Returns the next dot of the start with this nonce, and adds it to the clock.
@@ -90,7 +92,11 @@ impl Header {
 
     /// Truncates the dots that every peer has.
     pub(super) fn truncate_stable(&mut self) {
-        self.truncate(self.peers.stable_cut().seen());
+        if self.peers.members().next().is_none() {
+            self.truncate(&self.logged.clone());
+        } else {
+            self.truncate(self.peers.stable_cut().seen());
+        }
     }
 
     pub(super) fn truncate(&mut self, dots: &CausalContext<Writer>) {

@@ -5,13 +5,15 @@ use alloc::vec::Vec;
 
 use crate::map::clock::Boundaries;
 use crate::map::{Batch, Clock, MapError, ReplicatedMap, Row, Writer};
-use crate::{ActorId, CausalContext};
+use crate::{ActorId, CausalContext, DoubleSpentDot};
 
 /// The answer to a [`Clock`]: all that its owner lacks. It may be lost, come late or come twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Changes<K, V> {
     sender: ActorId,
+    /// The sender's earlier id, for which no removals need to be kept.
+    former: Option<ActorId>,
     /// The sender's dots, which are the causal context of every row.
     clock: Clock,
     scope: Scope,
@@ -28,6 +30,12 @@ enum Scope {
 }
 
 impl<K, V> Changes<K, V> {
+    /// Returns the id of the device that has made them.
+    #[must_use]
+    pub fn sender(&self) -> ActorId {
+        self.sender
+    }
+
     /// Returns the number of rows.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -85,7 +93,8 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
             (self.rows.keys().collect(), Scope::All(header.logged.clone()))
         };
         let rows = keys.into_iter().map(|key| (key.clone(), self.rows[key].clone())).collect();
-        Changes { sender: header.device, clock: Clock::fold(&header.clock, &theirs.boundaries), scope, rows }
+        let clock = Clock::fold(&header.clock, &theirs.boundaries);
+        Changes { sender: header.device, former: header.former, clock, scope, rows }
     }
 
     /// Merges a peer's answer to this device's [clock](Self::clock). For a sync in both directions, each device does that.
@@ -103,6 +112,12 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
         }
         let sent = sent.dots;
         let received = changes.checked_rows(&sent)?;
+        for (key, row) in &changes.rows {
+            // Each side would take the other's row for the removal of its own.
+            if let Some(dot) = row.values.dots().find(|dot| self.key_of(dot).is_some_and(|own| own != key)) {
+                return Err(MapError::DoubleSpent(DoubleSpentDot(*dot)));
+            }
+        }
         let mut keys: BTreeSet<&K> = received.keys().copied().collect();
         let logged_there = match &changes.scope {
             Scope::News(news) if !own.covers(&sent.minus(news)) => return Err(MapError::OtherClock),
@@ -133,10 +148,23 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
         }
 
         let mut header = self.header.clone();
-        header.logged.union(&sent.minus(own).intersection(logged_there));
+        let news = sent.minus(own);
+        header.logged.union(&news.intersection(logged_there));
         header.clock.union(&sent);
+        // Peers would take the clock of one device with this id for that of the other.
+        if news.iter().any(|(writer, _)| writer.device == header.device) {
+            // The first nonce of a new device is its id.
+            self.take_nonce();
+            header.former = Some(core::mem::replace(&mut header.device, self.nonce));
+        }
         // A device without dots may have stored nothing, and then has another id at its next start.
         if !sent.is_empty() && changes.sender != header.device {
+            // If a copy still has the former id, it becomes a peer again with its next sync.
+            if let Some(former) = changes.former
+                && !self.peers().any(|peer| peer == changes.sender)
+            {
+                header.peers.remove_member(&former);
+            }
             header.note_peer(changes.sender, &sent);
             header.truncate_stable();
         }

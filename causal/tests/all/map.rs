@@ -291,6 +291,86 @@ fn rows_that_differ_from_the_header_are_refused() {
 }
 
 #[test]
+fn write_after_a_failed_transaction_does_not_reuse_the_dot_that_a_backup_has() {
+    let (mut phone, mut laptop) = (Device::empty(), Device::empty());
+    phone.put("first", 0);
+    // The transaction takes effect, though it seems to fail.
+    phone.database.write(&phone.map.put("x".into(), 1));
+    let backup = phone.database.clone();
+    phone.put("y", 2);
+    laptop.pull(&phone);
+    let mut restored = Device::start(&backup);
+    restored.sync(&mut laptop);
+    assert_eq!([restored.values().len(), laptop.values().len()], [3, 3]);
+}
+
+#[test]
+fn live_copy_becomes_a_device_of_its_own() {
+    for has_hub in [false, true] {
+        let (mut phone, mut hub) = (Device::empty(), Device::empty());
+        (0..50).for_each(|n| phone.put(&format!("kept {n}"), n));
+        let mut copy = Device::start(&phone.database);
+        let mut last_rows = 0;
+        for round in 0..100 {
+            phone.put("passing", round);
+            if has_hub {
+                hub.sync(&mut phone);
+            }
+            last_rows = copy.pull(if has_hub { &hub } else { &phone }).len();
+            copy.remove("passing");
+            if has_hub {
+                hub.pull(&copy);
+            }
+            phone.pull(if has_hub { &hub } else { &copy });
+        }
+        assert_ne!(phone.map.device(), copy.map.device());
+        let header_bytes = bytes(&phone.database.header).len();
+        assert!(last_rows == 1 && header_bytes < 1_000, "{last_rows} rows, and a header of {header_bytes} bytes");
+    }
+}
+
+#[test]
+fn peers_stop_keeping_removals_for_the_id_that_a_restored_device_has_left() {
+    let (mut phone, mut laptop) = (Device::empty(), Device::empty());
+    phone.put("a", 1);
+    let backup = phone.database.clone();
+    phone.put("b", 2);
+    phone.sync(&mut laptop);
+    let mut restored = Device::start(&backup);
+    restored.pull(&laptop);
+    laptop.pull(&restored);
+    assert_eq!(Vec::from_iter(laptop.map.peers()), [restored.map.device()]);
+}
+
+#[test]
+fn retiring_the_last_peer_drops_all_removals() {
+    let (mut phone, mut laptop) = (Device::empty(), Device::empty());
+    laptop.put("a", 1);
+    phone.pull(&laptop);
+    phone.remove("a");
+    phone.database.store(phone.map.retire(laptop.map.device()));
+    assert!(phone.database.rows.is_empty());
+}
+
+#[test]
+fn key_that_storage_has_changed_stops_the_sync_until_it_is_written_again() {
+    let (mut phone, mut laptop) = (Device::empty(), Device::empty());
+    phone.put("Readme", 1);
+    laptop.pull(&phone);
+    let row = phone.database.rows.remove("Readme").unwrap();
+    phone.database.rows.insert("readme".into(), row);
+    let mut phone = Device::start(&phone.database);
+    laptop.put("other", 2);
+    laptop.truncate();
+    let changes = laptop.map.changes_for(&phone.map.clock());
+    let Err(MapError::DoubleSpent(spent)) = phone.map.receive(&changes) else { panic!("the row would be lost") };
+    assert_eq!(phone.map.key_of(&spent.0).map(String::as_str), Some("readme"));
+    phone.put("readme", 1);
+    phone.sync(&mut laptop);
+    assert_eq!(Vec::from_iter(laptop.values().into_keys()), ["other", "readme"]);
+}
+
+#[test]
 fn mutated_changes_are_refused_or_leave_a_map_that_opens() {
     let (mut phone, mut laptop) = (Device::empty(), Device::empty());
     for key in ["a", "b", "c"] {
@@ -329,11 +409,11 @@ fn stored_and_sent_forms_stay_as_they_are() {
     let changes = serde_json::to_string(&map.changes_for(&Clock::default())).unwrap();
     assert_eq!(
         stored,
-        r#"[{"device":7,"clock":"EQAAAAAAAAAHAAAAAAAAAAAHAAA","logged":"EQAAAAAAAAAHAAAAAAAAAAAHAAA","peers":[],"checksum":11694592904137805406},{"values":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":2},2]],"removals":[]}]"#
+        r#"[{"device":7,"former":null,"clock":"EQAAAAAAAAAHAAAAAAAAAAAHAAA","logged":"EQAAAAAAAAAHAAAAAAAAAAAHAAA","peers":[],"checksum":11694592904137805406},{"values":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":2},2]],"removals":[]}]"#
     );
     assert_eq!(
         changes,
-        r#"{"sender":7,"clock":{"folds":[],"recent":"EQAAAAAAAAAHAAAAAAAAAAAHAAE"},"scope":{"News":"EQAAAAAAAAAHAAAAAAAAAAAHAAE"},"rows":[["gone",{"values":[],"removals":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":3},null]]}],["k",{"values":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":2},2]],"removals":[]}]]}"#
+        r#"{"sender":7,"former":null,"clock":{"folds":[],"recent":"EQAAAAAAAAAHAAAAAAAAAAAHAAE"},"scope":{"News":"EQAAAAAAAAAHAAAAAAAAAAAHAAE"},"rows":[["gone",{"values":[],"removals":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":3},null]]}],["k",{"values":[[{"actor":{"device":7,"start":0,"nonce":7},"counter":2},2]],"removals":[]}]]}"#
     );
 }
 

@@ -30,8 +30,8 @@ where
     /// default, it appears once. If an edit removes it, no version of the app brings it back. `change` runs on an empty
     /// object, and cannot be undone.
     ///
-    /// Stored defaults yield to data in use. If a new replica syncs with one that has edits, it keeps only the defaults that
-    /// show beside those. A default in which a user has already written, such as a text, stays beside what others wrote there.
+    /// Stored defaults yield to data in use. If a replica without edits syncs with one that has some, it keeps only the defaults
+    /// that show beside those. With its first edit its defaults become its data, and stay beside what others have written.
     ///
     /// ```
     /// use crdt::prelude::*;

@@ -3,9 +3,13 @@
 //! A replica that has only initial changes takes them back when it meets one with edits. It stores those defaults again that
 //! still show once it has the edits. Nothing is removed that way, so it is right for every peer and every version of the app.
 //!
-//! Defaults can reach a replica in use all the same: from an earlier release, through a third replica, or with an edit of another
-//! place. It then removes those at places that it has written without any default, unless an edit has used them.
+//! A replica without edits may send its defaults all the same, if it is of an earlier release or has another session. The receiver
+//! then removes those at places that it has written without any default.
+//!
+//! The defaults of a replica with edits are its data, as on a device, and stay. All installs share their dots, and only some of the
+//! edits may have arrived, so a removal could hide what a user has written in them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use causal::{ActorBytes, ActorId, CausalContext, Dot};
@@ -27,6 +31,8 @@ pub(super) struct Yielding<S: StoreBytes> {
     /// Each open session holds a copy. Its peer may rely on the initial changes.
     connections: Connection,
     taken_back: Option<TakenBack<S>>,
+    /// The actors of the initial changes that peers have announced, each with whether none of those peers had an edit.
+    announced: BTreeMap<S::Actor, bool>,
     /// The defaults that have arrived since the last repair.
     arrivals: Vec<Arrival<S>>,
 }
@@ -47,7 +53,13 @@ struct Arrival<S: StoreBytes> {
 
 impl<S: StoreBytes> Yielding<S> {
     pub(super) fn new() -> Self {
-        Self { legacy_actor: None, connections: Connection::default(), taken_back: None, arrivals: Vec::new() }
+        Self {
+            legacy_actor: None,
+            connections: Connection::default(),
+            taken_back: None,
+            announced: BTreeMap::new(),
+            arrivals: Vec::new(),
+        }
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -57,6 +69,10 @@ impl<S: StoreBytes> Yielding<S> {
     fn is_connected(&self) -> bool {
         Arc::strong_count(&self.connections.0) > 1
     }
+}
+
+fn has_edits<A: ActorBytes>(version: &Version<A>) -> bool {
+    version.actors().any(|actor| !version.of(actor).may_be_initial())
 }
 
 fn of_actor<A: ActorBytes>(dots: &CausalContext<A>, actor: &A) -> CausalContext<A> {
@@ -102,8 +118,11 @@ where
 
     /// Prepares for a sync with a peer that has this version.
     pub(super) fn meet_peer(&mut self, theirs: &Version<A>) -> Result<Connection, Error<A>> {
+        let has_edits = has_edits(theirs);
+        for actor in theirs.actors().filter(|actor| theirs.of(actor).may_be_initial()) {
+            *self.yielding.announced.entry(actor.clone()).or_insert(true) &= !has_edits;
+        }
         if !self.yielding.is_connected() {
-            let has_edits = theirs.actors().any(|actor| !theirs.of(actor).may_be_initial());
             if let Some(taken_back) = &mut self.yielding.taken_back {
                 // The last session has ended before all had arrived.
                 taken_back.awaited = theirs.clone();
@@ -194,8 +213,29 @@ where
         timeless.chain(&self.yielding.legacy_actor).any(|actor| self.state().context().of(actor).is_some())
     }
 
+    /// Notes the defaults in a change that is about to be merged, if only peers without edits have announced it.
+    pub(super) fn observe_change_of_defaults(&mut self, delta: &Delta<S>, change: &Change<A>) {
+        if self.yielding.announced.get(&change.actor) == Some(&true) {
+            self.observe_defaults(delta, Some(change));
+        }
+    }
+
+    /// Notes the defaults in a patch that is about to be merged, if its version has no edits.
+    pub(super) fn observe_patch_of_defaults(&mut self, delta: &Delta<S>, version: &Version<A>) {
+        if !has_edits(version) {
+            self.observe_defaults(delta, None);
+        }
+    }
+
+    /// Notes the defaults in a whole state that is about to be merged, if it has nothing else.
+    pub(super) fn observe_state_of_defaults(&mut self, state: &Delta<S>) {
+        if default_dots(state.context()) == *state.context() {
+            self.observe_defaults(state, None);
+        }
+    }
+
     /// Notes the defaults in a delta that is about to be merged, if any of them must yield.
-    pub(super) fn observe_defaults(&mut self, delta: &Delta<S>, change: Option<&Change<A>>) {
+    fn observe_defaults(&mut self, delta: &Delta<S>, change: Option<&Change<A>>) {
         let state = self.state();
         if self.has_node || state.context().is_empty() {
             return;
@@ -224,6 +264,7 @@ where
     pub(super) fn settle_defaults(&mut self) -> Result<(), Error<A>> {
         while let Some(Arrival { defaults, unwanted, earlier }) = self.yielding.arrivals.last() {
             let state = self.state();
+            // The sender may have made its first edit since it announced its version.
             let later = state.context().minus(earlier);
             let later_edits = state.part(&later.minus(&default_dots(&later)));
             let unused = compare(defaults, &later_edits, &CausalContext::new()).missing;

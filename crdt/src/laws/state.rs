@@ -12,6 +12,15 @@ fn require(holds: bool, law: &str) -> Result<(), String> {
 }
 
 pub(super) fn check_state<S: DotStore<Actor: Debug>>(state: &State<S>) -> Result<(), String> {
+    check_leaving_out(MAX_PARTS_LEFT_OUT, state)
+}
+
+/// As [`check_state`], for the long runs of a [`Tested`](super::Tested) type, in which other steps leave out other parts.
+pub(super) fn check_state_briefly<S: DotStore<Actor: Debug>>(state: &State<S>) -> Result<(), String> {
+    check_leaving_out(1, state)
+}
+
+fn check_leaving_out<S: DotStore<Actor: Debug>>(most: usize, state: &State<S>) -> Result<(), String> {
     require(state.context().covers(&state.dots()), "a live dot is missing from the context")?;
     let parts = state.parts();
     let join = |left_out: Option<usize>| {
@@ -24,9 +33,10 @@ pub(super) fn check_state<S: DotStore<Actor: Debug>>(state: &State<S>) -> Result
         joined
     };
     require(join(None) == *state, "a state differs from the join of its parts")?;
-    let stride = parts.len().div_ceil(MAX_PARTS_LEFT_OUT).max(1);
+    let stride = parts.len().div_ceil(most).max(1);
     // The offset gives other parts their turn as the state grows.
-    for (at, part) in parts.iter().enumerate().skip(parts.len() % stride).step_by(stride) {
+    let offset = (parts.len() + state.context().len() as usize / 2) % stride;
+    for (at, part) in parts.iter().enumerate().skip(offset).step_by(stride) {
         let mut behind = join(Some(at));
         require(behind != *state, "a part of the state is redundant")?;
         let diff = state.diff(&behind.digest());

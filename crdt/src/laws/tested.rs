@@ -3,7 +3,7 @@
 use ::laws::{Check, Delivery, Spec};
 use causal::ActorId;
 
-use super::state::check_state;
+use super::state::check_state_briefly;
 use crate::durable::minter;
 use crate::{Delta, Edit, Error, Replica, State, StoreBytes};
 
@@ -25,6 +25,8 @@ pub trait Tested: StoreBytes<Actor = ActorId> + 'static {
     ///
     /// Deltas are encoded, joined, reordered and repeated, and states are merged. Replicas restart, crash and have wrong clocks.
     /// After each step a state must be the join of its parts, and equal states must have equal bytes.
+    ///
+    /// Unoptimized, a large struct takes minutes for the default number of [runs](Check::runs). Set `opt-level = 1` under `[profile.test]`.
     fn laws() -> Check<TestedReplica<Self>> {
         Check::new()
             .updates(Delivery::AnyOrder, TestedReplica::apply)
@@ -33,7 +35,7 @@ pub trait Tested: StoreBytes<Actor = ActorId> + 'static {
             .saving(TestedReplica::save, |_, saved| TestedReplica::load(saved.actor, &saved))
             .crashes(TestedReplica::save, |id, incarnation, saved| TestedReplica::load(actor(id, incarnation), saved))
             .skewed_clocks(|replica, wall_ms| replica.wall_ms = wall_ms)
-            .invariant(|replica| check_state(&replica.state))
+            .invariant(|replica| check_state_briefly(&replica.state))
             .equal_states(TestedReplica::bytes)
     }
 }

@@ -147,13 +147,9 @@ fn stored_defaults_yield_as_shown_ones_do_whatever_defaults_the_used_replica_has
 #[test]
 fn defaults_that_arrive_all_the_same_are_removed_where_the_user_wrote_without_them() {
     for fields in masks() {
-        for way in ["session", "merge", "edit"] {
+        for way in ["session", "merge"] {
             let (mut used, mut new) = (used(None, fields), installed("Welcome"));
             let _session = connect(&mut new);
-            if way == "edit" {
-                new.edit(|it| it.set().add("opened")).unwrap();
-                used.edit(|it| it.set().add("opened")).unwrap();
-            }
             let expected = without_storing(&used, "Welcome");
             if way == "merge" {
                 used.merge(new.state()).unwrap();
@@ -175,14 +171,49 @@ fn defaults_that_did_not_show_do_not_appear_after_the_next_edit() {
     }
 }
 
+/// Syncs through a transport that delivers a few bytes at a time.
+fn sync_in_pieces(one: &mut Peer, other: &mut Peer) {
+    let mut ends = [(one, SyncSession::new(), Vec::new()), (other, SyncSession::new(), Vec::new())];
+    loop {
+        for (peer, session, unsent) in &mut ends {
+            unsent.extend(session.poll(&mut **peer).unwrap());
+        }
+        if ends.iter().all(|(_, _, unsent)| unsent.is_empty()) {
+            return;
+        }
+        for (from, to) in [(0, 1), (1, 0)] {
+            let length = ends[from].2.len().min(500);
+            let piece: Vec<u8> = ends[from].2.drain(..length).collect();
+            let (peer, session, _) = &mut ends[to];
+            session.receive(&mut **peer, &piece).unwrap();
+        }
+    }
+}
+
 #[test]
-fn default_in_which_a_user_has_written_stays() {
-    let (mut used, mut new) = (used(None, u64::MAX), installed("Welcome"));
-    new.edit(|it| it.counter().add(-5).and(it.list().at(0)?.text().push("!"))).unwrap();
-    sync(&mut used, &mut new).unwrap();
-    let cards: Vec<_> = used.list.iter().map(|card| (card.text.to_string(), card.votes.value())).collect();
-    assert!(cards.len() == 2 && cards.contains(&("Welcome!".to_owned(), 7)), "{cards:?}");
-    assert_eq!((used.counter.value(), used.text.to_string()), (2 + 7 - 5, "me".to_owned()));
+fn defaults_of_a_replica_with_edits_stay_however_they_arrive() {
+    for way in ["sync", "in pieces", "after another install", "merge"] {
+        let (mut used, mut new) = (used(None, u64::MAX), installed("Welcome"));
+        // More than one message takes.
+        for _ in 0..300 {
+            new.edit(|it| it.register().set("opened")).unwrap();
+        }
+        new.edit(|it| it.counter().add(-5).and(it.list().at(0)?.text().push("!"))).unwrap();
+        match way {
+            "in pieces" => sync_in_pieces(&mut used, &mut new),
+            "after another install" => {
+                let mut third = installed("Welcome");
+                third.edit(|it| it.set().add("opened")).unwrap();
+                sync(&mut used, &mut third).unwrap();
+            }
+            "merge" => used.merge(new.state()).unwrap(),
+            _ => {}
+        }
+        sync(&mut used, &mut new).unwrap();
+        let cards: Vec<_> = used.list.iter().map(|card| (card.text.to_string(), card.votes.value())).collect();
+        assert!(cards.len() == 2 && cards.contains(&("Welcome!".to_owned(), 7)), "{way}: {cards:?}");
+        assert_eq!((used.counter.value(), new.counter.value()), (2 + 7 - 5, 2 + 7 - 5), "{way}");
+    }
 }
 
 #[test]
