@@ -124,8 +124,11 @@ impl Capabilities {
     pub const DEFAULT_SLOT: Self = Self(70_368_744_177_664);
     /// Its application describes its copy of a key, and counts the conflicts of devices' documents apart.
     pub const DESCRIPTIONS: Self = Self(140_737_488_355_328);
+    /// Reports summaries of its clocks. Its application is told of the keys that other owners have read. The three bits before this
+    /// one belong to the server's handshake.
+    pub const CONFIRMATIONS: Self = Self(1 << 51);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::DESCRIPTIONS.with_earlier();
+    pub const OURS: Self = Self(Self::DESCRIPTIONS.with_earlier().0 | Self::CONFIRMATIONS.0);
     /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
     pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.

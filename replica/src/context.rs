@@ -63,6 +63,11 @@ fn index_of(actor: &Actor, counter: u64) -> u64 {
     u64::from(actor.incarnation.0) << COUNTER_BITS | counter
 }
 
+/// The index of an incarnation's seal in its node's row. Its events follow.
+pub(crate) fn seal_index(actor: &Actor) -> u64 {
+    index_of(actor, 0)
+}
+
 /// The dot at an index of a node's row. A seal has the counter 0.
 pub(crate) fn dot_at(node: NodeId, index: u64) -> Dot {
     let incarnation = Incarnation((index >> COUNTER_BITS) as u32);

@@ -48,7 +48,8 @@ use crate::core::bundles::Bundles;
 use crate::core::checkpoint::Output;
 use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::{
-    Attempts, Caller, Handovers, Hedges, OldRoute, PendingRequest, Pipelines, Queue, SentWrites, WriteBack,
+    Attempts, Caller, Confirmations, Handovers, Hedges, OldRoute, PendingRequest, Pipelines, Queue, SentWrites,
+    WriteBack,
 };
 use crate::core::dormant::DORMANT_ROUNDS;
 use crate::core::durability::Deferred;
@@ -75,7 +76,7 @@ use crate::store::{BatchSeq, Store, Table, Txn};
 pub use crate::operation::RequestId;
 pub use crate::partition::inspect::Contents;
 pub use checkpoint::TableUsage;
-pub use coordinate::{Brief, HedgeCount};
+pub use coordinate::{Brief, Confirmation, HedgeCount, RoundId};
 pub use cross_partition::{CrossCall, CrossJob, CrossJobResult, Crossed};
 pub use eviction::Usage;
 pub use intake::Intake;
@@ -128,6 +129,7 @@ pub struct Core {
     /// The results that the shell has not taken yet.
     briefs: Vec<(RequestId, Brief)>,
     bundles: Bundles,
+    confirmations: Confirmations,
     attempts: Attempts,
     sent_writes: SentWrites,
     handovers: Handovers,
@@ -256,6 +258,7 @@ impl Core {
             queue: Queue::default(),
             briefs: Vec::new(),
             bundles: Bundles::default(),
+            confirmations: Confirmations::default(),
             attempts: Attempts::default(),
             sent_writes: SentWrites::default(),
             handovers: Handovers::default(),

@@ -112,9 +112,10 @@ pub use cluster_metadata::{
 pub use context::{Context, MAX_RUN_EVENTS};
 #[doc(hidden)]
 pub use core::{
-    Action, Brief, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
-    HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
-    Reservation, RetryPolicy, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage, ZoneLag,
+    Action, Brief, Confirmation, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability,
+    Event, Executed, HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now,
+    ReadBudget, RequestId, Reservation, RetryPolicy, RoundId, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage,
+    ZoneLag,
 };
 #[doc(hidden)]
 pub use coverage::Sweep;

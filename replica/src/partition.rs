@@ -59,6 +59,7 @@ pub(crate) mod replay;
 mod retire;
 mod retraction;
 mod scrub_slices;
+mod share;
 mod stability;
 mod state;
 mod stream;
@@ -93,6 +94,7 @@ pub(crate) use reach::CallSpan;
 pub use reach::Locate;
 pub use replay::Replay;
 pub use retraction::Retraction;
+pub(crate) use share::Partitions;
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
 pub(crate) use waiting::Piece;
@@ -186,42 +188,14 @@ pub(crate) struct Partition {
     empty_context: Context,
 }
 
-/// The partitions of one core, by their numbers.
-#[derive(Debug)]
-pub(crate) struct Partitions(Vec<Option<Box<Partition>>>);
-
-impl Partitions {
-    pub(crate) fn new(partitions: impl IntoIterator<Item = Box<Partition>>) -> Self {
-        let mut by_number: Vec<_> = PartitionId::all().map(|_| None).collect();
-        for partition in partitions {
-            let number = usize::from(partition.id.number());
-            by_number[number] = Some(partition);
-        }
-        Self(by_number)
-    }
-
-    pub(crate) fn get(&self, id: PartitionId) -> Option<&Partition> {
-        self.0[usize::from(id.number())].as_deref()
-    }
-
-    pub(crate) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.0[usize::from(id.number())].as_deref_mut()
-    }
-
-    pub(crate) fn into_boxes(self) -> impl Iterator<Item = Box<Partition>> {
-        self.0.into_iter().flatten()
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Partition> {
-        self.0.iter().filter_map(Option::as_deref)
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.0.iter_mut().filter_map(Option::as_deref_mut)
-    }
-}
-
 impl Partition {
+    /// Returns whether this replica's copy is whole, and has missed nothing that it knows of.
+    #[inline]
+    pub(crate) fn is_current(&self) -> bool {
+        let is_whole = (self.needs_nothing() || !self.cluster.is_replica) && !self.is_in_step();
+        is_whole && !self.catch_up.has_skipped_layout && !self.catch_up.may_be_stale && !self.has_due_cancellations()
+    }
+
     pub(crate) fn load(id: PartitionId, me: Actor, limits: Limits, store: &dyn Store) -> Result<Self, StoreError> {
         let table = RefCell::new(Table::new([id]));
         let txn = Txn::new(store, &table);

@@ -290,6 +290,7 @@ struct Node {
     used_links: BTreeSet<NodeId>,
     /// The times of its unsynced batches.
     unsynced_ms: VecDeque<(BatchSeq, u64)>,
+    probes: Vec<checks::Probe>,
 }
 
 impl Node {
@@ -494,6 +495,7 @@ impl<'c> World<'c> {
             is_due_scheduled: false,
             used_links: BTreeSet::new(),
             unsynced_ms: VecDeque::new(),
+            probes: Vec::new(),
         });
     }
 
@@ -648,6 +650,10 @@ impl<'c> World<'c> {
         let ids = (first.0..=first.0 + more).map(RequestId);
         let requests: Vec<_> = ids.filter_map(|id| Some((id, self.pending_requests.get(&id)?.clone()))).collect();
         let may_clear = self.may_clear(node) || requests.iter().any(|(_, request)| nodes::clears(request));
+        if !may_clear && first.0.is_multiple_of(4) {
+            (self.dots_known_before_clear, self.arriving_dots) = Default::default();
+            self.probe(node, first.0.is_multiple_of(8));
+        }
         let events = requests.into_iter().map(|(id, request)| Event::Client(id, request));
         if may_clear || more == 0 {
             events.for_each(|event| self.core_event(node, event));

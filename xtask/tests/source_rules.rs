@@ -81,7 +81,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clear expiry increment",
             "cursor damaged expiry_index pending removal write_elision",
             "conflict_index feed_index open walk",
-            "actor_table_recovery lag large_value log lost meta meter needs noted page_size rank_index reach replay retire stability target waiting watches",
+            "actor_table_recovery lag large_value log lost meta meter needs noted page_size rank_index reach replay retire share stability target waiting watches",
         ],
     ),
     (

@@ -121,6 +121,18 @@ impl Bundles {
         self.members[usize::from(member)].actor.node
     }
 
+    /// Returns a number that changes whenever bundles are sent.
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Returns whether an item for a member can be added outside a turn, where a full bundle could not be sent.
+    #[inline]
+    pub(super) fn has_room(&self, member: MemberIndex) -> bool {
+        self.members[usize::from(member)].bundle.len() < FULL_BYTES
+    }
+
     /// Adds a delta, request or clock for a member. One that reads no bundles is an unreachable owner, and gets nothing.
     #[inline]
     pub(super) fn add(

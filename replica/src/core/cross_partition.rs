@@ -187,7 +187,7 @@ impl Core {
         }
     }
 
-    fn busy_partitions(cores: &[&mut Core]) -> Vec<PartitionId> {
+    pub(super) fn busy_partitions(cores: &[&mut Core]) -> Vec<PartitionId> {
         let mut busy = Vec::new();
         cores.iter().filter(|core| !core.jobs.is_idle()).for_each(|core| busy.extend(core.jobs.partitions()));
         busy
@@ -227,7 +227,7 @@ impl Core {
     }
 
     /// Gives each core that a call has changed a new batch, and returns which those are.
-    fn number_batches(cores: &mut [&mut Core], spanned: &SpanOutcome) -> SmallVec<[bool; 8]> {
+    pub(super) fn number_batches(cores: &mut [&mut Core], spanned: &SpanOutcome) -> SmallVec<[bool; 8]> {
         let number_batch = |core: &mut &mut Core| {
             for (id, before) in &spanned.touched_partitions {
                 let Some(local) = core.partitions.get_mut(*id) else { continue };

@@ -73,6 +73,7 @@ impl Core {
     pub fn use_capabilities(&mut self, common: Capabilities) {
         self.send_patches(common.has(Capabilities::PATCHES));
         self.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
+        self.confirmations.is_enabled = common.has(Capabilities::CONFIRMATIONS);
         self.handovers.is_enabled = common.has(Capabilities::HANDOVERS);
         self.folds_counters = common.has(Capabilities::FOLDS);
         self.waits_for_busy_nodes = common.has(Capabilities::BUSY_NOTICES);

@@ -8,6 +8,7 @@
 //!         | nodes:1 timeout:4 key bytes, postcard of the write          a forwarded write
 //!         | [key]                                                       a query for the receiver's clock; with a key, as coordinator
 //!         | time:8 has:1 [checksum:8] context                           the answer to that
+//!         | query | report                                              of a [summary] of clocks
 //!         | gap:1 ..                                                    replies: in memory, or on disk
 //!         | nodes:1 timeout:4 digest:8 key bytes, postcard of the read  before 0.5.0: a forwarded read
 //!         | digest:8 key                                                before 0.5.0: a check of the coordinator's read
@@ -15,6 +16,8 @@
 //! ```
 //! A run of replies is for its ticket, and for one more per byte, which is the distance from the previous ticket. So a
 //! run steps over any item that was lost, was refused or waits, and the later ones are still acknowledged.
+
+pub(crate) mod summary;
 
 use crate::context::Context;
 use crate::error::StoreError;
@@ -43,6 +46,8 @@ pub(crate) enum Kind {
     ClockQuery,
     CoordinatorQuery,
     Clock,
+    SummaryQuery,
+    Summary,
 }
 
 /// An owner's answer to a query for its clock.
@@ -272,7 +277,7 @@ pub(crate) struct Item<'b> {
 fn next_item(items: &[u8]) -> Option<(Item<'_>, &[u8])> {
     use Kind::{
         Check, Clock, ClockQuery, CoordinatorQuery, Delta, DeltaFor, DeltaWritten, Digest, InMemory, Matches, OnDisk,
-        Read, Write,
+        Read, Summary, SummaryQuery, Write,
     };
     let (&[kind, p0, p1, l0, l1, l2, l3, ticket @ ..], rest) = items.split_first_chunk::<HEADER_BYTES>()?;
     let kind = *[
@@ -289,6 +294,8 @@ fn next_item(items: &[u8]) -> Option<(Item<'_>, &[u8])> {
         ClockQuery,
         CoordinatorQuery,
         Clock,
+        SummaryQuery,
+        Summary,
     ]
     .get(usize::from(kind))?;
     let partition = PartitionId::new(u16::from_le_bytes([p0, p1]))?;
@@ -458,7 +465,7 @@ impl<'b> Item<'b> {
         let key_and_digest = || self.key_and_digest(actors).ok_or_else(|| damaged("unexpected end of data"));
         Ok(match (self.kind, self.replies()) {
             (_, Some((reply, _))) => reply.to_message(ticket, partition),
-            (Kind::Digest, _) => Message::FetchedNothing(ticket, partition),
+            (Kind::Digest | Kind::SummaryQuery | Kind::Summary, _) => Message::FetchedNothing(ticket, partition),
             (Kind::ClockQuery | Kind::CoordinatorQuery, _) => Message::clock_query(ticket, partition),
             (Kind::Clock, _) => {
                 let (key, residual) = Default::default();

@@ -159,7 +159,11 @@ impl<'s> CallSpan<'s> {
     ) -> (Result<R, Failure>, SpanOutcome) {
         let mut result = Err(Failure::NotOfOneKey);
         if self.enter_home() {
+            let is_read_only = self.is_read_only();
             let mut keys = Keys::within(CallScope::Many(self), txn, pending);
+            if is_read_only {
+                keys = keys.into_read_only();
+            }
             let unchecked = work(&mut keys);
             result = keys.finish(unchecked);
         }

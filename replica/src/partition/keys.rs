@@ -197,7 +197,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns the coordinator's wall-clock time in milliseconds since 1970. It is constant during a call.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.pending_write.now_ms()
+        self.partitions.wall_ms().unwrap_or_else(|| self.pending_write.now_ms())
     }
 
     /// Returns the hybrid clock timestamp of the call's writes.

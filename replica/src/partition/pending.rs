@@ -91,7 +91,7 @@ pub(crate) struct PendingWrite {
 
 impl PendingWrite {
     #[inline]
-    pub(super) fn new(env: WriteEnv) -> Self {
+    pub(crate) fn new(env: WriteEnv) -> Self {
         Self::with_notes(env, false)
     }
 

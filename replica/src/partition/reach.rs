@@ -1,4 +1,4 @@
-//! The partitions that a call can reach: its own, or on a single node any of them.
+//! The partitions that a call can reach: its own, or any of them on a single node and in a confirmed read.
 
 use std::cell::{Cell, RefCell};
 
@@ -28,6 +28,10 @@ pub(crate) struct CallSpan<'s> {
     pub(super) touched_partitions: RefCell<Touched>,
     /// The first partition that was needed and is busy or absent.
     pub(super) unavailable_partition: Cell<Option<PartitionId>>,
+    /// For a read in a cluster: the time of each partition that it may use.
+    wall_ms_of: Option<&'s dyn Fn(PartitionId) -> Option<u64>>,
+    /// That time in the partition that was used last.
+    wall_ms: Cell<Option<u64>>,
 }
 
 /// The partitions of a call.
@@ -54,7 +58,18 @@ impl<'s> CallSpan<'s> {
             last_used_partition: Cell::new(home),
             touched_partitions,
             unavailable_partition,
+            wall_ms_of: None,
+            wall_ms: Cell::new(None),
         }
+    }
+
+    /// Makes the span read-only, and limits it to the partitions for which `wall_ms_of` gives the time.
+    pub(crate) fn for_reading(self, wall_ms_of: &'s dyn Fn(PartitionId) -> Option<u64>) -> Self {
+        Self { wall_ms_of: Some(wall_ms_of), ..self }
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.wall_ms_of.is_some()
     }
 
     /// Enters the first partition, and returns whether it is in reach.
@@ -72,7 +87,12 @@ impl<'s> CallSpan<'s> {
 
     /// Makes a partition the current one.
     fn enter(&self, id: PartitionId) -> Result<(), StoreError> {
-        let Some(partition) = self.get(id).filter(|_| !self.busy_partitions.contains(&id)) else {
+        let mut is_available = !self.busy_partitions.contains(&id);
+        if let Some(wall_ms_of) = self.wall_ms_of {
+            self.wall_ms.set(wall_ms_of(id));
+            is_available &= self.wall_ms.get().is_some();
+        }
+        let (Some(partition), true) = (self.get(id), is_available) else {
             self.unavailable_partition.set(self.unavailable_partition.get().or(Some(id)));
             return Err(StoreError(format!("partition {id} is out of the call's reach")));
         };
@@ -93,6 +113,15 @@ impl CallScope<'_, '_> {
             CallScope::Many(span) => {
                 span.get(span.last_used_partition.get()).expect("only a partition in reach becomes current")
             }
+        }
+    }
+
+    /// Returns the time of that partition, if it has its own.
+    #[inline]
+    pub(super) fn wall_ms(&self) -> Option<u64> {
+        match self {
+            CallScope::One(_) => None,
+            CallScope::Many(span) => span.wall_ms.get(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! healed and the cluster has converged.
 
 mod causal_order;
+mod confirmations;
 mod converged;
 mod counted;
 mod dots;
@@ -16,6 +17,7 @@ mod sessions;
 mod siblings;
 
 pub(super) use causal_order::CausalOrderCheck;
+pub(super) use confirmations::Probe;
 pub(super) use majorities::QuorumCheck;
 pub use sessions::Session;
 

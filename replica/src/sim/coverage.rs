@@ -12,6 +12,8 @@ use crate::{Message, NodeId};
 pub struct Coverage {
     /// Reads of an owner's own copy behind the coordinator's clock.
     pub copy_reads: u64,
+    /// Reads of an owner's own copy under a confirmation.
+    pub confirmed_reads: u64,
     /// Changes of a large string that were sent as patches.
     pub patches: u64,
     /// Changes of a large record that were logged as splices.

@@ -9,8 +9,8 @@ use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, Wor
 use crate::wal::Changes;
 use crate::{
     Action, BatchSeq, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability,
-    Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PING_MS, PartitionId,
-    PartitionSet, Presence, Request, Settings, TICK_MS,
+    Event, Exposure, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PING_MS,
+    PartitionId, PartitionSet, Presence, Request, Settings, TICK_MS,
 };
 
 pub(super) fn clears(request: &Request) -> bool {
@@ -147,6 +147,7 @@ impl World<'_> {
         node.queued_events.clear();
         node.pending_clears.clear();
         node.unsynced_ms.clear();
+        node.probes.clear();
         node.fetched_dots = Context::new();
         node.busy_until_ms = 0;
         node.is_due_scheduled = false;
@@ -208,7 +209,7 @@ impl World<'_> {
         outcome.waiting.into_iter().for_each(|event| self.core_event(n, event));
     }
 
-    fn on_core<R>(
+    pub(super) fn on_core<R>(
         &mut self,
         n: usize,
         work: impl FnOnce(&mut Core, Now, &MemoryStore, &mut Vec<Action>) -> R,
@@ -223,6 +224,12 @@ impl World<'_> {
         let deferred_before = core.deferred_dots();
         let batch_before = core.pending_wal().0;
         let result = work(core, now, &node.disk.store, &mut actions);
+        let mut confirmed = Vec::new();
+        while let Some((round, confirmation)) = core.take_confirmation() {
+            let mut turn = core.turn(now, &node.disk.store, &mut actions);
+            let clock = turn.read(&confirmation, partition(), Exposure::Values, |keys| Ok(keys.clock().clone()));
+            confirmed.push((round, clock.ok()));
+        }
         core.send_bundles(&mut actions);
         let briefs: Vec<_> = core.take_briefs().collect();
         let (seq, batch) = (core.pending_wal().0, core.take_wal(Vec::new()));
@@ -266,6 +273,9 @@ impl World<'_> {
         }
         for (id, brief) in briefs {
             self.on_brief(id, &brief);
+        }
+        for (round, clock) in confirmed {
+            self.check_confirmation(n, round, clock.as_ref());
         }
         self.check_causal_order(n, may_have_merged);
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {

@@ -6,6 +6,7 @@ mod causal_order;
 mod claims;
 mod clock_skew;
 mod conditions;
+mod confirmations;
 mod counters;
 mod drivers;
 mod expiry;

@@ -4,6 +4,8 @@
 //! but may lose a delta. Invariants: no command finds less than an earlier one of its pipeline has left, or than was acknowledged
 //! before it was sent.
 //!
+//! Each read asks for the coordinator's clock, or several share a confirmation.
+//!
 //! Left out: a second coordinator, stand-ins and retries.
 
 use std::collections::VecDeque;
@@ -24,6 +26,21 @@ enum Guard {
     HedgesAlone,
     /// A hedge needs all that the coordinator has shown.
     HedgeHasAllShown,
+    /// A confirmation needs a copy that equals the coordinator's when its report arrives.
+    SummariesAreEqual,
+    /// It covers only the commands that had arrived when it was asked for.
+    ConfirmsEarlierCommands,
+    /// It does not cover a read behind a request that was in flight then, or is newer.
+    ConfirmationFollowsRequests,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Confirmation {
+    /// The number of commands that had arrived.
+    commands: usize,
+    has_request: bool,
+    /// `None` until the report has arrived.
+    is_equal: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +65,8 @@ enum Message {
     Clock(usize, u8),
     Answer(usize, u8),
     Delta(u8),
+    SummaryQuery,
+    Summary(u8),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -60,6 +79,7 @@ struct World {
     started: usize,
     forwarded: u8,
     shown: u8,
+    confirmation: Option<Confirmation>,
     to_coordinator: VecDeque<Message>,
     from_coordinator: VecDeque<Message>,
 }
@@ -74,6 +94,8 @@ enum Action {
     ReadCopy,
     Forward,
     Hedge,
+    Confirm,
+    ReadConfirmed,
 }
 
 impl World {
@@ -111,6 +133,7 @@ impl ReadOrder {
             Action::ThirdApplies => world.third = world.coordinator.min(world.third + 1),
             Action::CoordinatorReceives => match world.to_coordinator.pop_front()? {
                 Message::Query(index) => world.from_coordinator.push_back(Message::Clock(index, world.coordinator)),
+                Message::SummaryQuery => world.from_coordinator.push_back(Message::Summary(world.coordinator)),
                 Message::Forward(index) => {
                     let found = world.coordinator;
                     if world.commands[index].is_write {
@@ -123,6 +146,7 @@ impl ReadOrder {
             Action::Receive { loses_delta } => match world.from_coordinator.pop_front()? {
                 Message::Delta(number) => world.copy += u8::from(!loses_delta && number == world.copy + 1),
                 Message::Clock(index, clock) => world.commands[index].clock = Some(clock),
+                Message::Summary(clock) => world.confirmation.as_mut()?.is_equal = Some(world.copy == clock),
                 // A write is answered only when a second owner has it.
                 Message::Answer(index, found) if world.commands[index].is_write => {
                     (world.copy.max(world.third) > found).then_some(())?;
@@ -143,6 +167,9 @@ impl ReadOrder {
                 next?;
                 world.to_coordinator.push_back(Message::Forward(world.started));
                 world.forwarded += 1;
+                if let Some(confirmation) = &mut world.confirmation {
+                    confirmation.has_request = true;
+                }
                 world.started += 1;
             }
             Action::Hedge => {
@@ -150,6 +177,20 @@ impl ReadOrder {
                 self.require(Guard::HedgesAlone, world.commands[..world.started].iter().all(|it| it.found.is_some()))?;
                 self.require(Guard::HedgeHasAllShown, world.copy >= world.shown)?;
                 self.require(Guard::CoversClock, world.copy >= world.third)?;
+                world.read_copy();
+            }
+            Action::Confirm if next?.is_write || world.confirmation.is_some() => return None,
+            Action::Confirm => {
+                let has_request = world.commands[..world.started].iter().any(|it| it.found.is_none());
+                world.confirmation = Some(Confirmation { commands: world.commands.len(), has_request, is_equal: None });
+                world.to_coordinator.push_back(Message::SummaryQuery);
+            }
+            Action::ReadConfirmed if next?.is_write => return None,
+            Action::ReadConfirmed => {
+                let confirmation = world.confirmation?;
+                self.require(Guard::SummariesAreEqual, confirmation.is_equal?)?;
+                self.require(Guard::ConfirmsEarlierCommands, world.started < confirmation.commands)?;
+                self.require(Guard::ConfirmationFollowsRequests, !confirmation.has_request)?;
                 world.read_copy();
             }
         }
@@ -171,7 +212,7 @@ impl Model for ReadOrder {
         actions.extend([false, true].map(|is_write| Action::Submit { is_write }));
         actions.extend([false, true].map(|loses_delta| Action::Receive { loses_delta }));
         actions.extend([Action::OtherWrite, Action::ThirdApplies, Action::CoordinatorReceives]);
-        actions.extend([Action::ReadCopy, Action::Forward, Action::Hedge]);
+        actions.extend([Action::ReadCopy, Action::Forward, Action::Hedge, Action::Confirm, Action::ReadConfirmed]);
     }
 
     fn next_state(&self, before: &World, action: Action) -> Option<World> {
@@ -201,13 +242,21 @@ impl Model for ReadOrder {
 }
 
 #[test]
-fn pipeline_keeps_its_order_whether_reads_are_local_forwarded_or_hedged() {
+fn pipeline_keeps_its_order_whether_reads_are_local_confirmed_forwarded_or_hedged() {
     assert!(assert_holds(ReadOrder { without: None }) > 1_000);
 }
 
 #[test]
 fn order_needs_each_guard() {
-    for guard in [Guard::CoversClock, Guard::ClockFollowsForwarded, Guard::HedgesAlone, Guard::HedgeHasAllShown] {
+    for guard in [
+        Guard::CoversClock,
+        Guard::ClockFollowsForwarded,
+        Guard::HedgesAlone,
+        Guard::HedgeHasAllShown,
+        Guard::SummariesAreEqual,
+        Guard::ConfirmsEarlierCommands,
+        Guard::ConfirmationFollowsRequests,
+    ] {
         assert_fails(ReadOrder { without: Some(guard) }, IN_ORDER);
     }
 }

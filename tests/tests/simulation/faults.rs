@@ -83,7 +83,7 @@ fn patches_of_a_large_string_give_the_same_value_on_every_owner() {
 fn simulated_nodes_use_copy_reads_patches_splices_and_retractions() {
     let uses_all = |seed| {
         let (_, used) = run_patching(seed, &Plan::default());
-        used.copy_reads > 0 && used.patches > 0 && used.splices > 0 && used.retractions > 0
+        used.copy_reads > 0 && used.confirmed_reads > 0 && used.patches > 0 && used.splices > 0 && used.retractions > 0
     };
     assert!((0..40).any(uses_all));
 }

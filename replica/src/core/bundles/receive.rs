@@ -80,6 +80,16 @@ impl Core {
         match item.kind {
             Kind::Write => self.take_write(turn, from, item, actors, waited_ms, admits),
             Kind::ClockQuery | Kind::CoordinatorQuery => self.take_clock_query(turn, sender, item, admits),
+            Kind::SummaryQuery => {
+                let Ok(extent) = item.extent() else { return false };
+                self.on_summary_query(turn, sender, item.partition, item.ticket, extent);
+                true
+            }
+            Kind::Summary => {
+                let Ok(report) = item.summary(actors) else { return false };
+                self.on_summary(turn, sender, item.ticket, &report);
+                true
+            }
             // Nodes before 0.5.0 send these.
             Kind::Read | Kind::Check | Kind::Digest => false,
             _ => match item.delta(actors) {

@@ -20,6 +20,7 @@ impl Core {
 
     /// Applies a change of the view or the readers. No item or queued request may be left from before.
     pub(in crate::core) fn update_bundle_routes(&mut self) {
+        self.confirmations.reset();
         let bundles = &mut self.bundles;
         debug_assert!(bundles.open.is_empty() && self.queue.is_empty(), "nothing refers to the old members");
         bundles.members.clear();

@@ -25,7 +25,7 @@ use crate::message::Ticket;
 use crate::model::place::CellKind;
 use crate::operation::{Operation, Request};
 use crate::pack::bundle::Reply;
-use crate::partition::Applied;
+use crate::partition::{Applied, Partition};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 
 pub(in crate::core) use queue::Queue;
@@ -88,40 +88,52 @@ impl Core {
     /// Returns whether this owner's copy can take a request now, and no old route holds requests back.
     #[inline]
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
-        !self.needs_incarnation
-            && !self.is_leaving
-            && !self.has_stepped_aside()
+        self.takes_requests()
             && !self.jobs.is_busy(partition)
-            && self.can_be_read_now(partition)
-            && self
-                .partitions
-                .get(partition)
-                .is_some_and(|local| !local.catch_up.may_be_stale && !local.has_due_cancellations())
+            && !self.partitions_to_bootstrap.contains(&partition)
+            && self.partitions.get(partition).is_some_and(Partition::is_current)
             && (self.old_routes.is_empty() || !self.old_routes.contains_key(&partition.into()))
+    }
+
+    /// Returns whether this node leaves no request to others for its own sake.
+    #[inline]
+    pub(super) fn takes_requests(&self) -> bool {
+        !self.needs_incarnation && !self.is_leaving && !self.has_stepped_aside()
     }
 
     /// Returns the plan of a request, if it may take the fast path.
     #[inline]
     pub(in crate::core) fn plan_fast(&self, request: &Request) -> Option<Plan> {
-        let owners = self.bundles.owners(request.partition)?;
-        let Quorum { nodes, owners: None, on_disk: None, kind: QuorumKind::Sloppy, write_back: false, locality } =
-            request.quorum
-        else {
-            return None;
-        };
-        let needed = nodes.unwrap_or(owners.majority).max(1);
-
         // A session may have to wait for the partition's clock, and the queue waits only for replies.
         if request.session.is_some() {
             return None;
         }
+        self.plan_quorum(request.partition, request.quorum)
+    }
+
+    /// Returns the owners of a partition, if any `count` of them make this quorum and they exchange bundles.
+    #[inline]
+    pub(super) fn owners_for_quorum_of(&self, count: u8, partition: PartitionId, quorum: Quorum) -> Option<Owners> {
+        let plan = self.plan_quorum(partition, quorum)?;
+        if plan.needed == count { Some(plan.owners) } else { None }
+    }
+
+    #[inline]
+    fn plan_quorum(&self, partition: PartitionId, quorum: Quorum) -> Option<Plan> {
+        let owners = self.bundles.owners(partition)?;
+        let Quorum { nodes, owners: None, on_disk: None, kind: QuorumKind::Sloppy, write_back: false, locality } =
+            quorum
+        else {
+            return None;
+        };
+        let needed = nodes.unwrap_or(owners.majority).max(1);
         if needed > owners.unimpaired {
             return None;
         }
         // The queue counts owners regardless of their zones.
         let counts_any_owner =
             locality == Locality::Cluster || self.view.as_ref().is_some_and(|view| !view.has_zones());
-        if !counts_any_owner || !self.is_current(request.partition) {
+        if !counts_any_owner || !self.is_current(partition) {
             return None;
         }
         Some(Plan { owners, needed })

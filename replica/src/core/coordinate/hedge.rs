@@ -96,6 +96,16 @@ impl Hedges {
         self.p95_latency_us = self.p95_latency_us.clamp(MIN_DELAY_US, MAX_DELAY_US);
     }
 
+    /// Records the latency of a read that has all its answers, and stops its timer if that is the next.
+    pub(super) fn finish(&mut self, ticket: Ticket, took_ms: u64) {
+        self.timers.pop_front_if(|(_, read)| read.ticket == ticket);
+        self.record_latency(took_ms);
+    }
+
+    pub(super) fn mark_slow(&mut self, node: NodeId) {
+        self.slow_nodes.insert(node);
+    }
+
     /// Returns whether the node delayed a read and has been silent since.
     #[inline]
     pub(super) fn is_slow(&self, node: NodeId) -> bool {
@@ -241,7 +251,7 @@ impl Core {
         loop {
             let is_waiting = |read: TimedRead| match self.pipelines.barrier_mut(read.partition, read.ticket) {
                 Some(barrier) => barrier.awaited().next().is_some(),
-                None => self.pending_requests.contains_key(&read.ticket),
+                None => self.pending_requests.contains_key(&read.ticket) || self.confirmations.is_awaited(read.ticket),
             };
             let Some(TimedRead { partition, ticket }) = self.hedges.take_due(turn.now.mono_ms, is_waiting) else {
                 return;
@@ -251,7 +261,7 @@ impl Core {
                 barrier.is_hedged = true;
                 self.hedges.slow_nodes.extend(barrier.awaited());
                 self.pipelines.wake(partition);
-            } else {
+            } else if !self.give_up_round(turn.now, ticket) {
                 self.take_back_reads(turn, partition, ticket);
                 self.query_remaining(turn, ticket);
             }

@@ -1,10 +1,12 @@
 //! Executes reads. A read waits in its pipeline until it has passed its [`barrier`], and then runs once, on this node's copy.
+//! Under a [`confirmation`], many reads share one barrier, and need no requests.
 //!
 //! Only if this copy is partial or far behind, [`merged`] answers from the states of the key on several nodes instead.
 
 mod alone;
 mod answers;
 mod barrier;
+mod confirmation;
 mod merged;
 mod write_back;
 
@@ -22,6 +24,8 @@ use crate::quorum::{AckLevel, Holder, Nodes, Receipt};
 use crate::store::Txn;
 
 pub(super) use barrier::{Barrier, CoordinatorClock, Passage};
+pub(in crate::core) use confirmation::Confirmations;
+pub use confirmation::{Confirmation, RoundId};
 pub(super) use merged::MergedRead;
 pub(in crate::core) use write_back::WriteBack;
 

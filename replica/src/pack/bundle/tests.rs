@@ -192,3 +192,31 @@ fn clock_items_keep_their_bytes_and_survive_any_damage() {
         assert!(damaged.to_messages(sender()).iter().all(Message::is_well_formed));
     }
 }
+
+#[test]
+fn summary_items_keep_their_bytes_and_survive_any_damage() {
+    use crate::pack::bundle::summary::{Extent, Followed, SummaryReport};
+
+    let followed = Some(Followed { other_events: 7, events: 8 });
+    let report = SummaryReport { wall_ms: 4, clocks: Some(5), checksums: None, followed };
+    let mut packer = BundlePacker::default();
+    packer.add_summary_query(partition(1), Ticket(2), Extent::Core);
+    packer.add_summary(partition(1), Ticket(3), &report);
+    let bundle = packer.take(&Default::default()).unwrap();
+    let hex: String = bundle.items.iter().map(|byte| format!("{byte:02x}")).collect();
+    let expected = "0d010001000000020000000000000001 0e0100210000000300000000000000 \
+        0400000000000000 05 0500000000000000 0700000000000000 0800000000000000";
+    assert_eq!(hex, expected.replace(' ', ""));
+
+    let decode = |bundle: &Bundle| {
+        let mut items = bundle.items();
+        let extent = items.take_next()?.ok()?.extent().ok()?;
+        Some((extent, items.take_next()?.ok()?.summary(&items.actors).ok()?))
+    };
+    assert_eq!(decode(&bundle), Some((Extent::Core, report)));
+    for length in 0..bundle.items.len() {
+        let mut cut = bundle.clone();
+        cut.items.truncate(length);
+        assert_eq!(decode(&cut), None);
+    }
+}
