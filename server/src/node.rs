@@ -31,6 +31,7 @@ pub(crate) mod snapshots;
 pub(crate) mod splits;
 pub(crate) mod tasks;
 pub(crate) mod threads;
+pub(crate) mod used_keys;
 pub(crate) mod worker_clock;
 pub(crate) mod zones;
 

@@ -249,6 +249,7 @@ impl Peers {
             PeerFrame::Busy(_) if !link.requests.capabilities().has(Capabilities::BUSY_NOTICES) => return,
             PeerFrame::Copied(_) if !link.requests.capabilities().has(Capabilities::DEFAULT_SLOT) => return,
             PeerFrame::DeviceConflicts(_) if !link.requests.capabilities().has(Capabilities::DESCRIPTIONS) => return,
+            PeerFrame::UsedKeys(_) if !link.requests.capabilities().has(Capabilities::CONFIRMATIONS) => return,
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_) | PeerFrame::Busy(_));

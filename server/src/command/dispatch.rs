@@ -36,7 +36,7 @@ use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
 pub(crate) use properties::{
-    Order, keys_of, may_add_data, may_cross_slots, may_take_more_rounds, order_of, partitions_of,
+    Order, keys_of, may_add_data, may_cross_slots, may_take_more_rounds, order_of, partitions_of, reads_any_copy,
 };
 pub use properties::{ends_with_client, is_held_up, is_in_turn};
 
@@ -105,7 +105,7 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     session.client.begin(command.name, session.now);
     session.family = command.family;
     if node.tracks_access() && session.touches_keys && !command.has(Flags::NO_TOUCH) {
-        node.touch(command.keys_in(arguments).unwrap_or_default());
+        touch(&command.keys_in(arguments).unwrap_or_default(), session, node);
     }
     if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !wraps_exec(arguments) {
         return transactions::queue(command, arguments, session).into();
@@ -124,6 +124,14 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     match session.tracking {
         None => begin(session),
         Some(_) => tracking::around(begin, command, arguments, session, node),
+    }
+}
+
+/// Records the use of keys for eviction.
+fn touch(keys: &[&[u8]], session: &Session, node: &Node) {
+    node.touch(keys.iter().copied());
+    if let Some(direct) = session.own_copy_reader() {
+        direct.report_use(session.database, keys);
     }
 }
 
@@ -189,6 +197,11 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
     if arguments.len() == 2 && arguments.is(1, "HELP") && !command.subcommands.is_empty() {
         return crate::command::spec::subcommands::help(command).into();
     }
+    if session.own_copy_reader().is_some()
+        && let Some(reply) = read_own_copy(command, arguments, session, node)
+    {
+        return reply.into();
+    }
     if command.has(Flags::BLOCKING) {
         let mut step = run_handler(command, arguments, session, node);
         if has_several_keys(command) {
@@ -237,6 +250,28 @@ fn run_handler(command: &Command, arguments: &Arguments<'_>, session: &mut Sessi
 #[inline]
 fn has_several_keys(command: &Command) -> bool {
     !matches!(command.keys, NO_KEYS | ONE_KEY | SECOND) || command.has(Flags::MOVABLE_KEYS)
+}
+
+/// In a cluster, executes a read on this node's copy as one call, unless its handler takes the direct route itself.
+#[inline]
+fn read_own_copy(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Reply> {
+    if !has_several_keys(command) && !matches!(command.handler, Handler::OnConnection(_)) {
+        return None;
+    }
+    let keys = command.keys_in(arguments).ok()?;
+    for key in &keys {
+        if let Err(refused) = check_name(node, key) {
+            return Some(refused);
+        }
+    }
+    let is_in_one_slot = if keys.is_empty() {
+        node.slots.are_one_in(session.database)
+    } else {
+        node.slots.are_together_in(session.database, keys.iter().copied())
+    };
+    let permitted = arguments.on_behalf_of(session.restricted_user());
+    let call = direct::Call { keys: &keys, is_cross_slot: !is_in_one_slot, may_write: false };
+    direct::call(call, session, node, |keys| execute_resolved(command, &permitted, keys, node))
 }
 
 /// On a single node, executes a command whose keys are in several slots as one atomic call. With `RECEIPT` each key keeps

@@ -18,6 +18,7 @@ use crate::command::direct;
 use crate::command::limits::check_name;
 use crate::config::Setting;
 use crate::keyspace::dump::Contents;
+use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
@@ -80,25 +81,37 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
     if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut operation {
         call::in_database(scope.database, call);
     }
-    let config = &node.config;
     // The client's choice comes first, then that of the key's bucket, and then the node's settings.
     let chosen = node.buckets.fill_in(scope.quorums, key);
-    let default_kind = if config.strict_quorum.get() > 0 { QuorumKind::Strict } else { QuorumKind::Sloppy };
-    let kind = chosen.kind.unwrap_or(default_kind);
-    let locality = chosen.locality.unwrap_or_else(|| config.locality());
     let quorum = match operation {
         Operation::Write(_) => {
-            let nodes = chosen_or_setting(chosen.w, &config.write_quorum);
-            Quorum { nodes, owners: chosen.pw, on_disk: chosen.dw, kind, write_back: false, locality }
+            let nodes = chosen_or_setting(chosen.w, &node.config.write_quorum);
+            Quorum { nodes, owners: chosen.pw, on_disk: chosen.dw, write_back: false, ..read_quorum(chosen, node) }
         }
-        _ => {
-            let nodes = chosen_or_setting(chosen.r, &config.read_quorum);
-            Quorum { nodes, owners: chosen.pr, on_disk: None, kind, write_back: chosen.write_back, locality }
-        }
+        _ => read_quorum(chosen, node),
     };
     let partition = node.slots.partition_in(scope.database, key);
     let name = scope.database.stored(key);
     Request { quorum, timeout_ms: chosen.timeout_ms, ..Request::new(partition, name, operation) }
+}
+
+/// Returns the quorum of a read for which neither the client nor a bucket has chosen anything.
+pub(crate) fn default_read_quorum(node: &Node) -> Quorum {
+    read_quorum(Quorums::default(), node)
+}
+
+#[inline]
+fn read_quorum(chosen: Quorums, node: &Node) -> Quorum {
+    let config = &node.config;
+    let default_kind = if config.strict_quorum.get() > 0 { QuorumKind::Strict } else { QuorumKind::Sloppy };
+    Quorum {
+        nodes: chosen_or_setting(chosen.r, &config.read_quorum),
+        owners: chosen.pr,
+        on_disk: None,
+        kind: chosen.kind.unwrap_or(default_kind),
+        write_back: chosen.write_back,
+        locality: chosen.locality.unwrap_or_else(|| config.locality()),
+    }
 }
 
 /// Returns the number of nodes in a quorum. A setting of 0 leaves it to the core.

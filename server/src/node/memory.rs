@@ -77,9 +77,13 @@ struct AccessTable {
     is_lfu: bool,
 }
 
+/// Returns the hash under which the use of a key is counted. Nodes send it to each other.
+pub(super) fn access_hash(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}
+
 impl AccessTable {
-    fn counters_of(&self, key: &[u8]) -> impl Iterator<Item = &AtomicU32> {
-        let hash = xxhash_rust::xxh3::xxh3_64(key);
+    fn counters_of(&self, hash: u64) -> impl Iterator<Item = &AtomicU32> {
         [hash as usize, (hash >> 32) as usize]
             .into_iter()
             .filter_map(|at| self.counters.get(at & self.counters.len().wrapping_sub(1)))
@@ -90,15 +94,16 @@ impl AccessTable {
         (counter & 0xff).saturating_sub(((now_ms / 60_000) as u32).wrapping_sub(counter >> 8) & 0xff_ffff)
     }
 
-    fn touch(&self, key: &[u8], now_ms: u64) {
+    fn touch(&self, hash: u64, now_ms: u64) {
         if !self.is_lfu {
-            return self.counters_of(key).for_each(|counter| counter.store((now_ms / TICK_MS) as u32, Relaxed));
+            return self.counters_of(hash).for_each(|counter| counter.store((now_ms / TICK_MS) as u32, Relaxed));
         }
         let least =
-            self.counters_of(key).map(|counter| Self::frequency(counter.load(Relaxed), now_ms)).min().unwrap_or(0);
+            self.counters_of(hash).map(|counter| Self::frequency(counter.load(Relaxed), now_ms)).min().unwrap_or(0);
         let increments = least.checked_sub(NEW_FREQUENCY).map(|above| fastrand::u32(..=above * FREQUENCY_FACTOR) == 0);
         let count = increments.map_or(NEW_FREQUENCY, |steps| (least + u32::from(steps)).min(0xff));
-        for counter in self.counters_of(key).filter(|counter| Self::frequency(counter.load(Relaxed), now_ms) <= count) {
+        for counter in self.counters_of(hash).filter(|counter| Self::frequency(counter.load(Relaxed), now_ms) <= count)
+        {
             counter.store(((now_ms / 60_000) as u32) << 8 | count, Relaxed);
         }
     }
@@ -338,14 +343,22 @@ impl Node {
 
     /// Records that keys were used. Keys of the same name in different databases count as one.
     pub(crate) fn touch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        let (table, now_ms) = (self.memory.access_table.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
-        keys.into_iter().for_each(|key| table.touch(key, now_ms));
+        self.touch_hashes(keys.into_iter().map(access_hash));
+    }
+
+    /// As [`Node::touch`], given the hashes of the keys.
+    pub(crate) fn touch_hashes(&self, hashes: impl IntoIterator<Item = u64>) {
+        let table = self.memory.access_table.read().unwrap_or_else(PoisonError::into_inner);
+        let now_ms = self.now_ms();
+        for hash in hashes {
+            table.touch(hash, now_ms);
+        }
     }
 
     /// Returns the milliseconds since a key was used, or its frequency counter, as the policy has it.
     pub(crate) fn idle_or_frequency(&self, key: &[u8]) -> u64 {
         let (table, now_ms) = (self.memory.access_table.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
-        let counters = table.counters_of(key).map(|counter| counter.load(Relaxed));
+        let counters = table.counters_of(access_hash(key)).map(|counter| counter.load(Relaxed));
         match table.is_lfu {
             true => counters.map(|counter| AccessTable::frequency(counter, now_ms)).min().unwrap_or(0).into(),
             false => {

@@ -1,18 +1,25 @@
 //! The data of each worker, behind a lock.
 //!
-//! A worker holds its own lock while it handles an event. On a single node it also takes the locks of other workers, to
-//! execute commands on their keys. Several locks are always taken in ascending order.
+//! A worker holds its own lock while it handles an event. It also takes the locks of other workers, to execute commands on their
+//! keys: any on a single node, and reads in a cluster. Several locks are always taken in ascending order.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use replica::wal::Changes;
-use replica::{BatchSeq, Core};
+use replica::{BatchSeq, Confirmation, Core, RoundId};
 use smallvec::SmallVec;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::node::Node;
 use crate::storage::disk::core_disk::CoreDisk;
 use crate::storage::engine::store::PrefixRemovals;
+
+/// A worker that holds its lock for longer runs a long command.
+const BUSY_TIME: Duration = Duration::from_millis(2);
+
+pub(crate) type ShardGuard<'s> = MutexGuard<'s, Shard>;
 
 /// One worker's partitions and their records.
 pub(crate) struct Shard {
@@ -20,9 +27,29 @@ pub(crate) struct Shard {
     pub(crate) disk: CoreDisk,
     /// The node is shutting down, and its last checkpoint must be complete.
     pub(crate) is_stopped: bool,
+    /// The zero of the core's monotonic clock.
+    pub(crate) started_at: Instant,
+    /// The connections that wait for the core's confirmations.
+    pub(crate) confirmation_waiters: Vec<(RoundId, oneshot::Sender<Confirmation>)>,
 }
 
 impl Shard {
+    /// Returns the core's monotonic time, for another worker.
+    pub(crate) fn mono_ms(&self, at: Instant) -> u64 {
+        at.saturating_duration_since(self.started_at).as_millis() as u64
+    }
+
+    /// Passes the results of the rounds that have ended to their connections.
+    #[inline]
+    pub(crate) fn deliver_confirmations(&mut self) {
+        while let Some((round, confirmation)) = self.core.take_confirmation() {
+            for (_, waiter) in self.confirmation_waiters.extract_if(.., |(awaited, _)| *awaited == round) {
+                // The connection may have closed.
+                let _ = waiter.send(confirmation.clone());
+            }
+        }
+    }
+
     /// Tells clients of the latest changes. Returns whether there are any.
     #[inline]
     pub(crate) fn tell_changes(&mut self, worker: usize, node: &Node, writer: Option<u64>) -> bool {
@@ -65,8 +92,14 @@ impl Shards {
 
     /// Locks a worker's shard, and first waits for that worker to start.
     #[inline]
-    pub(crate) fn lock(&self, worker: usize) -> MutexGuard<'_, Shard> {
-        self.0[worker].shard.wait().lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock(&self, worker: usize) -> ShardGuard<'_> {
+        self.0[worker].shard.wait().lock()
+    }
+
+    /// As [`Shards::lock`], unless the worker has not started, or keeps the lock for long.
+    #[inline]
+    pub(crate) fn lock_unless_busy(&self, worker: usize) -> Option<ShardGuard<'_>> {
+        self.0[worker].shard.get()?.try_lock_for(BUSY_TIME)
     }
 
     pub(crate) fn note_flushed(&self, worker: usize, batch: BatchSeq) {
@@ -88,7 +121,7 @@ impl Node {
     }
 
     /// Tells clients of the changes of a cross-slot call. The logs of several workers go to the disk at once, atomically.
-    pub(crate) fn commit_across(&self, workers: &[usize], locked: &mut [MutexGuard<'_, Shard>], writer: Option<u64>) {
+    pub(crate) fn commit_across(&self, workers: &[usize], locked: &mut [ShardGuard<'_>], writer: Option<u64>) {
         for (worker, shard) in workers.iter().zip(locked.iter()) {
             self.memory.note(*worker, shard.core.usage());
         }

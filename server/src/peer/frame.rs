@@ -82,6 +82,8 @@ pub enum PeerFrame {
     Copied(CopiedBytes),
     /// How many of the keys of [`PeerFrame::Conflicts`] are documents of devices. It needs `Capabilities::DESCRIPTIONS`.
     DeviceConflicts(u64),
+    /// The hashes of keys that were read from the sender's copy. It needs `Capabilities::CONFIRMATIONS`.
+    UsedKeys(Vec<u64>),
 }
 
 /// The most messages in one frame.

@@ -1,22 +1,28 @@
 //! The direct route: on a single node, a command runs on its keys at once, without a request or an answer. Its connection's
-//! worker locks the shard of the keys, whichever worker owns that.
+//! worker locks the shard of the keys, whichever worker owns that. In a cluster, reads do so [behind a confirmation](own_copy).
 //!
 //! Each command takes the lock anew. Holding it across a pipeline would save about 1%, and keep other workers waiting.
 
+pub(crate) mod own_copy;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Instant;
 
-use replica::{BatchSeq, Core, Declined, Exposure, Failure, KeyCount, Keys, Locate, Namespace, Now, PartitionId};
+use replica::{
+    BatchSeq, Core, Declined, Exposure, Failure, KeyCount, Keys, Locate, Namespace, Now, PartitionId, RequestId,
+};
 use smallvec::SmallVec;
 
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::node::mailbox::worker_of;
 use crate::node::publish::deferring_effects;
-use crate::node::shards::{AbortOnPanic, Shard, Shards};
+use crate::node::shards::{AbortOnPanic, Shard, ShardGuard, Shards};
+use crate::node::used_keys::UsedKeys;
 use crate::node::worker_clock::WorkerClock;
+use crate::request::direct::own_copy::OwnCopy;
 use crate::request::session::{LastEvent, Mode, Session};
 
 /// The keys that some work needs.
@@ -35,28 +41,43 @@ impl Session {
     /// Returns the direct route, if a command on these keys needs nothing that only requests provide.
     #[inline]
     pub(crate) fn direct_for(&self, keys: &[&[u8]], node: &Node) -> Option<&Direct> {
-        if !node.is_standalone() || !self.has_connection() {
-            return None;
-        }
-        // These options of a session work on requests and their answers.
-        if self.coverage.is_some() || self.seen.is_some() || self.tracking.is_some() || self.mode != Mode::Off {
-            return None;
-        }
-        // The direct route counts no quorum.
-        let config = &node.config;
-        if config.read_quorum.get().max(config.write_quorum.get()) > 1 || node.asks_first() {
-            return None;
-        }
-        // A command without keys is treated as one on the empty key.
-        if keys.is_empty() && self.needs_request(b"", node) {
-            return None;
-        }
-        for key in keys {
-            if self.needs_request(key, node) {
+        let direct = self.direct.as_deref()?;
+        if !direct.own_copy.is_allowed.get() {
+            // Without a confirmation, the direct route counts no quorum.
+            let config = &node.config;
+            if !node.is_standalone() || config.read_quorum.get().max(config.write_quorum.get()) > 1 {
                 return None;
             }
         }
-        self.direct.as_deref()
+        if self.needs_no_requests(keys, node) { Some(direct) } else { None }
+    }
+
+    /// Returns whether no option of the session, and none of these keys, needs requests.
+    #[inline]
+    pub(crate) fn needs_no_requests(&self, keys: &[&[u8]], node: &Node) -> bool {
+        // These options of a session work on requests and their answers.
+        if self.coverage.is_some() || self.seen.is_some() || self.tracking.is_some() || self.mode != Mode::Off {
+            return false;
+        }
+        if !self.has_connection() || node.asks_first() {
+            return false;
+        }
+        // A command without keys is treated as one on the empty key.
+        if keys.is_empty() && self.needs_request(b"", node) {
+            return false;
+        }
+        for key in keys {
+            if self.needs_request(key, node) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns the direct route, if the current command may read this node's copy in a cluster.
+    #[inline]
+    pub(crate) fn own_copy_reader(&self) -> Option<&Direct> {
+        self.direct.as_deref().filter(|direct| direct.own_copy.is_allowed.get())
     }
 
     /// Returns whether the session or the key's bucket has chosen quorums, or the bucket is closed.
@@ -68,23 +89,27 @@ impl Session {
 
 /// The state that a worker shares with the direct routes of its connections.
 pub(crate) struct WorkerContext {
+    index: usize,
     node: Arc<Node>,
     shards: Shards,
     pub(crate) locate: Arc<Locate>,
     pub(crate) clock: WorkerClock,
     /// For each worker, whether this turn has changed its shard directly.
     pub(crate) has_pending_wal: Box<[Cell<bool>]>,
+    pub(crate) used_keys: RefCell<UsedKeys>,
 }
 
 impl WorkerContext {
-    pub(crate) fn new(node: &Arc<Node>, shards: Shards) -> Self {
+    pub(crate) fn new(index: usize, node: &Arc<Node>, shards: Shards) -> Self {
         let shared = Arc::clone(node);
         Self {
+            index,
             node: Arc::clone(node),
             shards,
             locate: Arc::new(move |name| shared.slots.partition_of_stored(name)),
             clock: WorkerClock::new(Arc::clone(&node.clock)),
             has_pending_wal: vec![Cell::new(false); node.workers()].into(),
+            used_keys: RefCell::default(),
         }
     }
 
@@ -106,6 +131,9 @@ impl WorkerContext {
 /// The direct route of one connection.
 pub(crate) struct Direct {
     worker: Rc<WorkerContext>,
+    /// The id by which the cores know the connection's requests.
+    connection: RequestId,
+    pub(crate) own_copy: OwnCopy,
     /// Whether the connection has no command in flight, which the current one would overtake.
     pub(crate) is_first: Cell<bool>,
     /// The effect of the current command.
@@ -118,13 +146,27 @@ pub(crate) struct Direct {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Effect {
     pub(crate) has_written: bool,
+    /// Whether it has read behind a confirmation.
+    pub(crate) has_read_own_copy: bool,
     /// Whether its reply must wait for [`Direct::flushed`].
     pub(crate) awaits_flush: bool,
 }
 
 impl Direct {
-    pub(crate) fn new(worker: Rc<WorkerContext>) -> Self {
-        Self { worker, is_first: Cell::new(false), effect: Cell::default(), awaited_batches: RefCell::default() }
+    pub(crate) fn new(worker: Rc<WorkerContext>, connection: RequestId) -> Self {
+        Self {
+            worker,
+            connection,
+            own_copy: OwnCopy::default(),
+            is_first: Cell::new(false),
+            effect: Cell::default(),
+            awaited_batches: RefCell::default(),
+        }
+    }
+
+    /// Has the coordinators of these keys told that they were used.
+    pub(crate) fn report_use(&self, database: Namespace, keys: &[&[u8]]) {
+        self.worker.used_keys.borrow_mut().add(database, keys, &self.worker.node);
     }
 
     /// Returns the counts of keys that this node has in memory, and the partitions that they leave out.
@@ -180,18 +222,22 @@ impl Direct {
         at: Instant,
         work: &mut Work<'_>,
     ) -> Option<Result<Option<LastEvent>, Failure>> {
-        if !self.is_first.get() {
+        let reads_own_copy = self.own_copy.is_allowed.get();
+        assert!(!(reads_own_copy && may_write), "a direct write would not be replicated");
+        if !reads_own_copy && !self.is_first.get() {
             return None;
         }
         let _abort_on_panic = AbortOnPanic;
         let now = self.worker.clock.now_at(at);
         let outcome = match reach {
+            _ if reads_own_copy => self.read_own_copy(reach, now, work).map(|()| None),
             Reach::Partition(partition, exposure) => self.execute_in(partition, exposure, may_write, now, work),
             Reach::Across(database, keys) => self.execute_across(database, keys, may_write, now, work),
         };
         match outcome {
             Ok(last_event) => {
-                self.effect.set(Effect { has_written: last_event.is_some(), ..self.effect.get() });
+                let has_written = last_event.is_some();
+                self.effect.set(Effect { has_written, has_read_own_copy: reads_own_copy, ..self.effect.get() });
                 Some(Ok(last_event))
             }
             // A single write has no such limit as a request.
@@ -281,8 +327,7 @@ impl Direct {
         work: &mut Work<'_>,
     ) -> Result<Option<LastEvent>, Declined> {
         let worker = &*self.worker;
-        let mut locked: SmallVec<[MutexGuard<'_, Shard>; 2]> =
-            owners.iter().map(|it| worker.shards.lock(*it)).collect();
+        let mut locked: SmallVec<[ShardGuard<'_>; 2]> = owners.iter().map(|it| worker.shards.lock(*it)).collect();
         if !locked.iter().all(|shard| worker.admits(shard, may_write)) {
             return Err(Declined::NeedsRequest);
         }

@@ -19,20 +19,19 @@
 
 mod accept;
 mod buffers;
+mod confirmation;
 mod delays;
 mod execute;
+mod flush;
 mod ordering;
 
 use std::cell::Cell;
-use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use replica::Failure;
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::timeout;
 
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::dispatch;
@@ -40,11 +39,12 @@ use crate::net::arrival::Connected;
 use crate::node::Node;
 use crate::node::drain::Stage;
 use crate::request::direct::Direct;
-use crate::request::error::refusal_of;
 use crate::request::session::{Continuation, Session};
-use crate::resp::{Access, Limits, Protocol, Reply, Scan, Scanner};
+use crate::resp::{Access, Limits, Reply, Scan, Scanner};
 use crate::runtime::connection::buffers::MIN_READ_BYTES;
+use crate::runtime::connection::confirmation::Confirming;
 use crate::runtime::connection::delays::MoveTimeout;
+use crate::runtime::connection::flush::HeldReplies;
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
 
@@ -65,14 +65,6 @@ struct Unfinished {
     is_heard: bool,
 }
 
-/// The reply to a directly executed command, which may be sent only after a flush.
-struct HeldReply {
-    /// Its place among the ready bytes of the outbox.
-    place: Range<usize>,
-    protocol: Protocol,
-    has_written: bool,
-}
-
 struct Connection {
     worker: WorkerRef,
     node: Arc<Node>,
@@ -80,7 +72,8 @@ struct Connection {
     scanner: Scanner,
     outbox: Rc<Outbox>,
     direct: Rc<Direct>,
-    held_replies: Vec<HeldReply>,
+    confirming: Option<Confirming>,
+    held_replies: HeldReplies,
     input: Vec<u8>,
     /// The current read size.
     read_bytes: usize,
@@ -118,7 +111,7 @@ impl Connection {
         let scanner = Scanner::new(Limits { bulk_bytes, ..Limits::default() }, access_of(&session));
         let is_draining = node.drain.has_begun();
         let outbox = Rc::default();
-        let direct = Rc::new(worker.direct());
+        let direct = Rc::new(worker.direct(session.client.id));
         session.direct = Some(Rc::clone(&direct));
         Self {
             worker,
@@ -127,7 +120,8 @@ impl Connection {
             scanner,
             outbox,
             direct,
-            held_replies: Vec::new(),
+            confirming: None,
+            held_replies: HeldReplies::default(),
             input: Vec::new(),
             read_bytes: MIN_READ_BYTES,
             consumed: 0,
@@ -224,8 +218,10 @@ impl Connection {
                     self.node.stats.count_input(bytes);
                     self.is_at_eof = bytes == 0;
                     self.adapt_read_size(bytes, room);
+                    self.direct.own_copy.note_input();
                     self.run_commands();
                 }
+                () = Confirming::receive(&mut self.confirming, &self.direct.own_copy) => {}
                 () = self.outbox.next_event() => {}
                 () = self.worker.crowd().room(), if is_worker_full => {}
                 () = &mut drain, if !self.is_draining => self.is_draining = true,
@@ -243,37 +239,11 @@ impl Connection {
         is_all_sent && (has_ended || self.outbox.is_cut_off())
     }
 
-    /// Waits until the replies of directly executed commands may be sent. After the timeout they become errors.
-    async fn wait_for_flush(&mut self) {
-        let limit = Duration::from_millis(self.node.config.timeout_ms.get());
-        let is_flushed = loop {
-            let busy_ms = self.node.activity.busy_ms();
-            let is_flushed = timeout(limit, self.direct.flushed()).await.is_ok();
-            // A busy worker hears of the flush late, which is no fault of the disk.
-            let was_busy = self.node.activity.busy_ms() > busy_ms && self.node.disk.current_wait() < limit;
-            if is_flushed || !was_busy {
-                break is_flushed;
-            }
-        };
-        if !is_flushed {
-            let errors = self.held_replies.drain(..).map(|held| {
-                // A write is applied already, and may still reach the disk.
-                let may_take_effect = held.has_written;
-                let silent = vec![self.node.id];
-                let failure = Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect };
-                (held.place, held.protocol, refusal_of(&failure, &self.node))
-            });
-            self.outbox.replace(errors);
-        }
-        self.held_replies.clear();
-        self.held_replies.shrink_to(64);
-    }
-
     /// Returns whether another command may start.
     #[inline]
     fn can_start(&self) -> bool {
         let has_room = self.outbox.has_room() && self.worker.crowd().has_room(self.outbox.in_flight());
-        has_room && !self.is_closing && self.unfinished.is_none()
+        has_room && !self.is_closing && self.unfinished.is_none() && self.confirming.is_none()
     }
 
     /// Moves a push message, and those queued behind it, to the outbox, up to `PUSH_BATCH_BYTES`.

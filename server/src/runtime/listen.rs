@@ -335,6 +335,7 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
                 node.send_to_worker(worker, ToWorker::PeerBusy(from, busy_ms));
             }
         }
+        PeerFrame::UsedKeys(hashes) => node.touch_hashes(hashes),
         PeerFrame::Copied(bytes) => node.membership.bootstrap.note_report(from, bytes),
         PeerFrame::Query(news) => node.handle_query_news(from, news),
         PeerFrame::Usage(news) => node.handle_usage_news(from, news),

@@ -82,6 +82,12 @@ impl Outbox {
         !self.claimed_partitions.borrow().is_empty()
     }
 
+    /// Returns whether some or all later commands wait for those in flight.
+    #[inline]
+    pub(super) fn holds_later_commands(&self) -> bool {
+        self.runs_alone.get() || self.has_claims()
+    }
+
     pub(super) fn is_claimed(&self, partition: PartitionId) -> bool {
         let words = self.claimed_partitions.borrow();
         words.get(usize::from(partition.number() / 64)).is_some_and(|word| word & 1 << (partition.number() % 64) != 0)

@@ -1,8 +1,8 @@
 //! A worker: one thread with one replica core and its share of the partitions. This file routes requests and answers
 //! and executes the core's actions; `event_loop` drives it.
 //!
-//! A request for another worker's partition travels there as a message, and the answer travels back. On a single node,
-//! most commands need no request: see `request::direct`.
+//! A request for another worker's partition travels there as a message, and the answer travels back. Most commands on a
+//! single node, and most reads in a cluster, need no request: see `request::direct`.
 //! At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
@@ -21,7 +21,7 @@ mod shorts;
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::{
@@ -36,7 +36,7 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{FrameArrival, ToWorker, worker_of};
-use crate::node::shards::{AbortOnPanic, Shard, Shards};
+use crate::node::shards::{AbortOnPanic, Shard, ShardGuard, Shards};
 use crate::peer::CreditGuard;
 use crate::request::call::{CrossSlot, names_of};
 use crate::request::direct::{Direct, WorkerContext};
@@ -44,7 +44,7 @@ use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
-use crate::runtime::worker::ids::{CONNECTION_MASK, counted_id, waiting_worker};
+use crate::runtime::worker::ids::{CONNECTION_MASK, connection_id, counted_id, waiting_worker};
 use crate::runtime::worker::settings::{Share, cache_bytes, settings};
 use crate::runtime::worker::shorts::Shorts;
 
@@ -128,6 +128,7 @@ impl Shard {
     #[inline]
     fn commit(&mut self, worker: usize, node: &Node, jobs: &mut Vec<(Job, Option<u64>)>, writer: Option<u64>) -> usize {
         self.tell_changes(worker, node, writer);
+        self.deliver_confirmations();
         jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
         self.disk.backlog_bytes(&self.core)
     }
@@ -164,9 +165,10 @@ impl Worker {
         core.set_connection_mask(CONNECTION_MASK);
         core.set_feeds(&node.feeds.known.borrow().prefixes());
         disk.limit_memory(&mut core, cache_bytes(&node, share));
-        shards.set(index, Shard { core, disk, is_stopped: false });
+        let shared = Rc::new(WorkerContext::new(index, &node, shards.clone()));
+        let started_at = shared.clock.started_at;
+        shards.set(index, Shard { core, disk, is_stopped: false, started_at, confirmation_waiters: Vec::new() });
         let throttle = Throttle::new(&node.latencies);
-        let shared = Rc::new(WorkerContext::new(&node, shards.clone()));
         let shorts = Shorts::new(node.workers());
         Ok(Self {
             index,
@@ -248,7 +250,7 @@ impl Worker {
     }
 
     /// Handles the events that waited for a job, before any cross-slot call of another worker.
-    fn resume(&mut self, mut shard: MutexGuard<'_, Shard>, waiting: Vec<Event>) {
+    fn resume(&mut self, mut shard: ShardGuard<'_>, waiting: Vec<Event>) {
         let _abort_on_panic = AbortOnPanic;
         for event in waiting {
             let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
@@ -403,7 +405,7 @@ impl Worker {
     }
 
     /// Locks this worker's shard, if the request is a read of it that overtakes no deferred write.
-    fn shard_for_read(&self, request: &Request) -> Option<MutexGuard<'_, Shard>> {
+    fn shard_for_read(&self, request: &Request) -> Option<ShardGuard<'_>> {
         let is_local = worker_of(request.partition, self.node.workers()) == self.index;
         if !is_local || !self.deferred.is_empty() || !matches!(request.operation, Operation::Read(_)) {
             return None;
@@ -465,8 +467,8 @@ impl WorkerRef {
     }
 
     /// Creates the direct route of a connection.
-    pub(crate) fn direct(&self) -> Direct {
-        Direct::new(Rc::clone(&self.0.borrow().shared))
+    pub(crate) fn direct(&self, client: u64) -> Direct {
+        Direct::new(Rc::clone(&self.0.borrow().shared), connection_id(client))
     }
 
     /// Returns whether this is the worker that executes a request.
@@ -476,7 +478,7 @@ impl WorkerRef {
     }
 
     /// Returns whether a request is deferred, or a cross-slot call of this turn has not been executed yet.
-    fn has_unstarted(&self) -> bool {
+    pub(super) fn has_unstarted(&self) -> bool {
         let worker = self.0.borrow();
         !worker.deferred.is_empty() || !worker.cross_slot_calls.is_empty()
     }

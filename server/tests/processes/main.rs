@@ -62,6 +62,7 @@ mod notifications;
 mod one_server;
 mod open_files;
 mod overload;
+mod own_copy_reads;
 mod peer_port;
 mod pipelines;
 mod probes;

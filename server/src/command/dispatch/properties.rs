@@ -83,6 +83,30 @@ pub(crate) fn partitions_of(
     Some(keys.iter().map(|key| node.slots.partition_in(session.database, key)).collect())
 }
 
+/// Returns whether a command reads at once, and has the same reply on the copy of any owner that is current.
+#[inline]
+pub(crate) fn reads_any_copy(arguments: &Arguments<'_>, session: &Session) -> bool {
+    let Some(command) = registry::find(arguments.get(0)) else { return false };
+    // `OBJECT` and `MEMORY` describe the coordinator's copy.
+    if !command.has(Flags::READ_ONLY) || (!command.subcommands.is_empty() && command.group != "stream") {
+        return false;
+    }
+    if session.transaction.is_some() || !session.is_authenticated || !command.accepts_count(arguments.len()) {
+        return false;
+    }
+    match command.group {
+        // `LCS` computes on another thread, and `SORT_RO` may read keys that it does not name.
+        "string" => command.name != "LCS",
+        "generic" => command.name != "SORT_RO",
+        "hash" | "list" | "set" | "sorted-set" | "bitmap" | "geo" | "hyperloglog" => true,
+        "stream" if command.has(Flags::BLOCKING) => !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK")),
+        "stream" => !command.has(Flags::NO_SCRIPT),
+        "server" => command.has(Flags::ALL_KEYS),
+        // Each owner would keep a decoded copy of a document, and the other commands expose receipts or contexts.
+        _ => false,
+    }
+}
+
 /// Returns whether a read of one key may need a second look at it: for another page, or because it is a document.
 #[inline]
 fn may_read_again(command: &Command, arguments: &Arguments<'_>) -> bool {

@@ -125,6 +125,7 @@ impl Connection {
     /// Waits before the next command. The input stays buffered and is scanned again then.
     fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
         self.is_delayed.set(true);
+        self.direct.own_copy.note_any_requests();
         // The delay blocks the connection as a command without a reply would.
         let delay = async move {
             event.await;

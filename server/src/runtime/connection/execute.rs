@@ -14,7 +14,8 @@ use crate::request::flow::Step;
 use crate::request::session::{Pipelining, Session};
 use crate::request::short::Short;
 use crate::resp::{Reply, Scan};
-use crate::runtime::connection::{Connection, HeldReply, Unfinished, access_of};
+use crate::runtime::connection::flush::ReadyReply;
+use crate::runtime::connection::{Connection, Unfinished, access_of};
 use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
 use crate::telemetry::latency::Family;
 
@@ -38,7 +39,7 @@ impl Connection {
             match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
-                    if self.must_delay(len) || self.must_wait_for_earlier(len) {
+                    if self.must_delay(len) || self.must_wait_for_earlier(len) || self.must_confirm(len) {
                         break;
                     }
                     // An earlier command of the pipeline may have changed the setting.
@@ -94,7 +95,10 @@ impl Connection {
 
         // The handler runs here. On the direct route, it has read or written its keys when it returns.
         let step = dispatch::begin(&arguments, &mut self.session, &self.node);
+        self.direct.own_copy.is_allowed.set(false);
         let effect = self.direct.take_effect();
+        // The wait for a confirmation is a part of each read that uses it.
+        let began = if effect.has_read_own_copy { at - self.direct.own_copy.waited.get() } else { at };
         let is_heard = self.session.replies.end();
         self.is_closing = self.session.closing;
 
@@ -110,13 +114,13 @@ impl Connection {
                 let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
                 let what = || slow_log_text(&arguments);
                 let ended_at = Instant::now();
-                let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(at) };
+                let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(began) };
                 ended.record(what, &reply, &self.session.client, &self.node);
                 self.outbox.ended_at.set(Some(ended_at));
                 if is_heard {
                     let place = self.outbox.append(protocol, &reply[0]);
                     if effect.awaits_flush {
-                        self.held_replies.push(HeldReply { place, protocol, has_written: effect.has_written });
+                        self.held_replies.ready.push(ReadyReply { place, protocol, has_written: effect.has_written });
                     }
                 }
             }
@@ -128,8 +132,9 @@ impl Connection {
                 if matches!(step, Step::Ask(..) | Step::Compute(..)) {
                     self.protect_later_rounds(&arguments, &step);
                 }
-                let in_flight =
-                    InFlight { family, stats_index, is_heard, ..self.open_in_flight(at, slow_log_text(&arguments)) };
+                self.note_requests(&step);
+                let opened = self.open_in_flight(at, slow_log_text(&arguments));
+                let in_flight = InFlight { at: began, family, stats_index, is_heard, ..opened };
                 if !matches!(step, Step::Short(..))
                     && let Some(script) = self.new_script(&arguments)
                 {
@@ -141,7 +146,12 @@ impl Connection {
                 if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
                     self.outbox.ended_at.set(Some(at));
                 }
-                self.start(step, in_flight);
+                match step {
+                    Step::Reply(reply) if effect.has_read_own_copy && effect.awaits_flush => {
+                        self.hold(in_flight, reply)
+                    }
+                    step => self.start(step, in_flight),
+                }
             }
         }
         // The command may have changed whether the client is authenticated.
@@ -174,6 +184,7 @@ impl Connection {
         let Some(Unfinished { rest, reply, is_heard }) = self.unfinished.take() else { return };
         let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
         self.direct.is_first.set(self.outbox.in_flight() == 0);
+        self.direct.own_copy.note_any_requests();
         self.session.pipelining = Pipelining::default();
         let step = rest(reply, &mut self.session, &self.node);
         let in_flight = InFlight { is_heard, ..self.open_in_flight(Instant::now(), SmallVec::from_slice(b"EXEC")) };

@@ -4,7 +4,7 @@
 //! A script that touches a key of another shard is rolled back, and runs again with all shards locked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::{
@@ -14,7 +14,7 @@ use replica::{
 
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::node::publish::{Effect, deferring_effects};
-use crate::node::shards::{AbortOnPanic, Shard, Shards};
+use crate::node::shards::{AbortOnPanic, ShardGuard, Shards};
 use crate::request::call::CrossSlot;
 use crate::runtime::worker::jobs::JOB_PERMITS;
 use crate::runtime::worker::{Worker, WorkerRef};
@@ -39,7 +39,7 @@ pub(super) struct PendingCall {
 type FinishedJob = (CrossJobResult, Vec<Effect>);
 
 /// Locks the shards of these workers, and returns them in the same order.
-fn lock<'s>(shards: &'s Shards, workers: &[usize]) -> Vec<MutexGuard<'s, Shard>> {
+fn lock<'s>(shards: &'s Shards, workers: &[usize]) -> Vec<ShardGuard<'s>> {
     let mut locked: BTreeMap<usize, _> =
         BTreeSet::from_iter(workers).into_iter().map(|worker| (*worker, shards.lock(*worker))).collect();
     workers.iter().filter_map(|worker| locked.remove(worker)).collect()

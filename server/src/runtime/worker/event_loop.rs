@@ -153,7 +153,9 @@ impl WorkerRef {
             ToWorker::Release(partitions) => worker.release(partitions),
             ToWorker::HandOver(done) => {
                 worker.send_turn();
-                worker.shards.lock(worker.index).is_stopped = true;
+                let mut shard = worker.shards.lock(worker.index);
+                shard.is_stopped = true;
+                shard.confirmation_waiters.clear();
                 tokio::task::spawn_local(self.clone().hand_over(done));
             }
             ToWorker::StopCoordinating(done) => {
@@ -309,6 +311,7 @@ impl WorkerRef {
             disk.are_partitions_moving = worker.node.membership.bootstrap.is_under_way();
         }
         worker.update_capabilities();
+        worker.shared.used_keys.borrow_mut().send_all(&worker.node);
         worker.handle(Event::Tick);
         let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;

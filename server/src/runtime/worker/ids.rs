@@ -27,6 +27,11 @@ fn timeout_bit(request: &Request) -> u64 {
     if request.timeout_ms.is_some() { OWN_TIMEOUT_BIT } else { 0 }
 }
 
+/// Returns an id that names only a client's connection.
+pub(super) fn connection_id(client: u64) -> RequestId {
+    RequestId(connection_bits(client))
+}
+
 /// Returns the id of a worker's request with this number.
 pub(super) fn counted_id(counter: u64, client: Option<u64>, request: &Request) -> RequestId {
     RequestId(timeout_bit(request) | client.map_or(0, connection_bits) | counter & COUNTER_MASK)

@@ -41,6 +41,7 @@ impl Worker {
         self.shards.lock(self.index).core.send_bundles(&mut self.actions);
         self.perform_actions();
         for (to, messages) in self.outgoing.iter_mut().filter(|(_, messages)| !messages.is_empty()) {
+            self.shared.used_keys.borrow_mut().send_to(*to, &self.node);
             self.node.peers.send_turn(*to, messages);
             messages.clear();
             messages.shrink_to(TURN_MESSAGES);
@@ -89,6 +90,7 @@ impl Worker {
         if messages.iter().any(|it| matches!(it, Message::Bundle(_)) || (it.is_request() && !it.can_wait())) {
             self.throttle.note_frame(arrival.age(at));
         }
+        self.shards.lock(self.index).core.set_rules_version(self.node.slots.version());
         for message in messages {
             match message {
                 Message::Bundle(bundle) => self.handle_bundle(from, &bundle, &mut at, arrival),
