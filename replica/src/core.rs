@@ -28,6 +28,7 @@ mod retractions;
 mod sole_writes;
 mod streams;
 mod survey;
+mod totals;
 mod transaction;
 mod turn;
 mod verify;
@@ -57,6 +58,7 @@ use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
 use crate::core::previous_owners::PreviousOwners;
 use crate::core::streams::OutboundStreams;
+use crate::core::totals::Totals;
 use crate::core::verify::ScrubProgress;
 use crate::core::waiting::WaitingPieces;
 use crate::core::zones::ZoneLagSamples;
@@ -205,6 +207,7 @@ pub struct Core {
     unreplicated_writes: BTreeMap<PartitionId, (SoleWrites, Context)>,
     /// The bytes and records stored, summed over the partitions. Each tick recomputes it.
     storage_usage: Usage,
+    totals: Totals,
     /// The application's server-side code, which requests can invoke.
     procedures: Arc<dyn Procedures>,
 }
@@ -301,6 +304,7 @@ impl Core {
             zone_lag_samples: ZoneLagSamples::default(),
             unreplicated_writes: unreplicated,
             storage_usage: Usage::default(),
+            totals: Totals::default(),
             needs_incarnation: false,
             sends_own_bundles: false,
             key_guard: KeyGuard::default(),
@@ -501,7 +505,7 @@ impl Core {
     /// Returns the number of keys in this core's partitions.
     #[must_use]
     pub fn live_keys(&self) -> u64 {
-        self.partitions.iter().map(|partition| partition.live_keys()).sum()
+        self.totals().live_keys
     }
 
     /// Returns the number of keys in the partitions that this core coordinates. Over all cores of a cluster whose nodes reach
@@ -556,8 +560,9 @@ impl Core {
         self.expire_requests(turn);
         self.begin_pipeline_round(turn);
         self.read_repairs.clear();
-        self.shorten_logs(turn);
-        self.scrub(turn);
+        let changed = self.take_changed_partitions();
+        self.shorten_logs(turn, changed);
+        self.scrub(turn, changed);
         self.recompute_usage();
     }
 
@@ -577,7 +582,7 @@ impl Core {
 
     /// Returns the approximate bytes held for unreachable owners.
     fn hint_bytes(&self) -> u64 {
-        self.partitions.iter().map(|partition| partition.hint_bytes()).sum()
+        self.totals().hint_bytes
     }
 
     /// Returns how many more bytes may be held for unreachable owners.

@@ -94,7 +94,7 @@ pub(crate) use reach::CallSpan;
 pub use reach::Locate;
 pub use replay::Replay;
 pub use retraction::Retraction;
-pub(crate) use share::Partitions;
+pub(crate) use share::{Changed, Partitions, Watcher};
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
 pub(crate) use waiting::Piece;

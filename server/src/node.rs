@@ -255,6 +255,8 @@ pub(crate) struct Storage {
     pub(crate) live_bytes: LiveBytes,
     /// The size of fjall's tables at the last measurement, which may wait for the disk.
     pub(crate) table_bytes: AtomicU64,
+    /// Notified by each measurement that finds little free space.
+    pub(crate) space_is_low: tokio::sync::Notify,
     /// Keeps other processes out of the directory.
     pub(crate) _lock: Option<File>,
 }

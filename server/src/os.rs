@@ -1,4 +1,4 @@
-//! Operating system services: signals, systemd, file limits, private files, the clock and logging.
+//! Operating system services: signals, systemd, file limits, private files, the clock, timers and logging.
 
 pub mod clock;
 pub(crate) mod file_limit;
@@ -9,3 +9,4 @@ pub mod memory;
 pub mod signals;
 pub mod systemd;
 pub(crate) mod thread;
+pub(crate) mod ticks;

@@ -156,6 +156,28 @@ impl Cluster {
         self.publish_conditions(now_ms, out);
     }
 
+    /// Returns the time at which [`Cluster::ping`] has work again, unless a link is used or any other input comes first.
+    /// Until then a shell need not call it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ping_due_ms(&self, now_ms: u64) -> Option<u64> {
+        let next_round_ms = self.pings.last_round_ms + PING_MS;
+        if self.pings.own.is_some() {
+            return Some(next_round_ms);
+        }
+        let mut due_ms = None;
+        for (node, link) in self.pings.links.iter().filter(|(node, _)| self.view.alive.contains(node)) {
+            if link.awaited_from_ms.is_some() || link.is_overdue || link.round_trips_ms.is_empty() {
+                return Some(next_round_ms);
+            }
+            if self.is_neighbour(*node) {
+                let in_doubt_ms = now_ms + (IDLE_MS + 1).saturating_sub(self.silence_ms(*node, now_ms));
+                due_ms = Some(in_doubt_ms.min(due_ms.unwrap_or(u64::MAX)).max(next_round_ms));
+            }
+        }
+        due_ms
+    }
+
     fn declare_condition(&mut self, condition: Option<Condition>, now_ms: u64) {
         let has_bad_disk = |condition: Option<Condition>| condition.is_some_and(|it| it != Condition::Leaving);
         let peers = self.view.alive.iter().filter(|node| **node != self.me);

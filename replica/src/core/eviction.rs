@@ -46,8 +46,7 @@ impl Core {
     }
 
     pub(super) fn recompute_usage(&mut self) {
-        self.storage_usage = Usage::default();
-        self.partitions.iter().for_each(|partition| self.storage_usage.adjust(Size::default(), partition.size()));
+        self.storage_usage = self.totals().usage;
     }
 
     /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.

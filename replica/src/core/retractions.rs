@@ -2,6 +2,7 @@
 
 use crate::core::{Action, Core, TurnState};
 use crate::id::{NodeId, PartitionId};
+use crate::partition::Watcher;
 
 impl Core {
     /// Sets whether a majority of the nodes can move keys between partitions. The shell must then deliver and remove each
@@ -22,9 +23,10 @@ impl Core {
     /// Returns the partitions that have loaded or stored retractions since the last call.
     #[doc(hidden)]
     pub fn take_retracting(&mut self) -> impl Iterator<Item = PartitionId> {
-        self.partitions
-            .iter_mut()
-            .filter_map(|local| std::mem::take(&mut local.has_new_retractions).then_some(local.id))
+        self.partitions.take_changed(Watcher::Retractions).filter(|partition| {
+            let local = self.partitions.get_mut_unwatched(*partition);
+            local.is_some_and(|local| std::mem::take(&mut local.has_new_retractions))
+        })
     }
 
     pub(super) fn update_recording(&mut self) {

@@ -17,7 +17,7 @@ use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::{Compared, Comparison, KeyState, Message};
 use crate::operation::ByteString;
-use crate::partition::{NO_TICKET, Partition, ScrubReport};
+use crate::partition::{Changed, NO_TICKET, Partition, ScrubReport, Watcher};
 
 /// The number of times that a difference must be seen before it is repaired.
 const MISMATCHES_TO_REPAIR: u32 = 3;
@@ -52,11 +52,11 @@ impl Core {
     }
 
     /// Continues the scrub within the budget of one tick.
-    pub(super) fn scrub(&mut self, turn: &mut TurnState<'_>) {
+    pub(super) fn scrub(&mut self, turn: &mut TurnState<'_>, changed: Changed) {
         let now_ms = turn.now.mono_ms;
         let mut budget_bytes = (self.settings.scrub_bytes_per_s / 10).max(1) as usize;
         if self.scrub.paused_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
-            return self.scrub_unread(turn, budget_bytes);
+            return self.scrub_unread(turn, changed, budget_bytes);
         }
         if self.scrub.paused_until_ms.is_some() {
             self.scrub = ScrubProgress::default();
@@ -69,17 +69,20 @@ impl Core {
         }
         if self.scrub.next_partition == PARTITIONS {
             self.scrub.paused_until_ms = Some(now_ms.saturating_add(self.settings.scrub_every_ms));
+            // Partitions may have been acquired behind the scrub.
+            self.partitions.revisit_all(Watcher::Tick);
         }
     }
 
     /// Scrubs partitions acquired since the last scrub. Until then their size and checksums are unknown.
-    fn scrub_unread(&mut self, turn: &mut TurnState<'_>, mut budget_bytes: usize) {
+    fn scrub_unread(&mut self, turn: &mut TurnState<'_>, changed: Changed, mut budget_bytes: usize) {
         let is_unread = |local: &Partition| {
             let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
             !is_known && local.is_whole() && self.is_replica(local.id)
         };
-        let unread = self.partitions.iter().filter(|local| is_unread(local)).map(|local| local.id);
+        let unread = changed.filter(|partition| self.partitions.get(*partition).is_some_and(is_unread));
         for partition in unread.collect::<Vec<_>>() {
+            self.partitions.revisit(Watcher::Tick, partition);
             while budget_bytes > 0 {
                 if self.scrub_one(turn, partition, &mut budget_bytes) {
                     let is_read = self.partitions.get(partition).is_none_or(|it| it.bytes().is_some());

@@ -1,16 +1,57 @@
-//! The partitions of one core.
+//! The partitions of one core, and which of them may have changed.
 
 use crate::id::{PARTITIONS, PartitionId};
 use crate::partition::Partition;
 
 const WORDS: usize = PARTITIONS as usize / 64;
 
+/// A set of partitions, which iterates over them in ascending order. They need not belong to the core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Changed([u64; WORDS]);
+
+impl Changed {
+    const ALL: Self = Self([u64::MAX; WORDS]);
+
+    #[inline]
+    fn insert(&mut self, id: PartitionId) {
+        let number = usize::from(id.number());
+        self.0[number / 64] |= 1 << (number % 64);
+    }
+
+    fn union(&mut self, other: &Self) {
+        for (own, word) in self.0.iter_mut().zip(other.0) {
+            *own |= word;
+        }
+    }
+}
+
+impl Iterator for Changed {
+    type Item = PartitionId;
+
+    fn next(&mut self) -> Option<PartitionId> {
+        let index = self.0.iter().position(|word| *word != 0)?;
+        let bit = self.0[index].trailing_zeros();
+        self.0[index] &= !(1 << bit);
+        PartitionId::new(index as u16 * 64 + bit as u16)
+    }
+}
+
+/// Work that looks only at the partitions that have changed since it last did.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Watcher {
+    Tick,
+    Summaries,
+    Retractions,
+}
+
 /// The partitions of one core, by their numbers.
 #[derive(Debug)]
 pub(crate) struct Partitions {
     by_number: Vec<Option<Box<Partition>>>,
-    /// One bit for each that may have changed. Every mutable borrow sets it, so that no change can be missed.
-    changed: [u64; WORDS],
+    /// Those that no watcher has seen. Every mutable borrow adds one, so that no change can be missed.
+    changed: Changed,
+    /// For each watcher, those that only others have seen.
+    unseen: [Changed; 3],
 }
 
 impl Partitions {
@@ -20,7 +61,7 @@ impl Partitions {
             let number = usize::from(partition.id.number());
             by_number[number] = Some(partition);
         }
-        Self { by_number, changed: [u64::MAX; WORDS] }
+        Self { by_number, changed: Changed::ALL, unseen: Default::default() }
     }
 
     pub(crate) fn get(&self, id: PartitionId) -> Option<&Partition> {
@@ -28,9 +69,13 @@ impl Partitions {
     }
 
     pub(crate) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        let number = usize::from(id.number());
-        self.changed[number / 64] |= 1 << (number % 64);
-        self.by_number[number].as_deref_mut()
+        self.changed.insert(id);
+        self.get_mut_unwatched(id)
+    }
+
+    /// As [`Self::get_mut`], for a watcher that resets a field which no other reads.
+    pub(crate) fn get_mut_unwatched(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.by_number[usize::from(id.number())].as_deref_mut()
     }
 
     pub(crate) fn into_boxes(self) -> impl Iterator<Item = Box<Partition>> {
@@ -42,19 +87,31 @@ impl Partitions {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.mark_all_changed();
+        self.changed = Changed::ALL;
         self.by_number.iter_mut().filter_map(Option::as_deref_mut)
     }
 
-    pub(crate) fn mark_all_changed(&mut self) {
-        self.changed = [u64::MAX; WORDS];
+    /// Returns the partitions that may have changed since a watcher last took them.
+    pub(crate) fn changed(&self, watcher: Watcher) -> Changed {
+        let mut all = self.changed;
+        all.union(&self.unseen[watcher as usize]);
+        all
     }
 
-    /// Takes a partition that may have changed since it was last taken. It need not be one of this core.
-    pub(crate) fn take_changed(&mut self) -> Option<PartitionId> {
-        let index = self.changed.iter().position(|word| *word != 0)?;
-        let bit = self.changed[index].trailing_zeros();
-        self.changed[index] &= !(1 << bit);
-        PartitionId::new(index as u16 * 64 + bit as u16)
+    pub(crate) fn take_changed(&mut self, watcher: Watcher) -> Changed {
+        let changed = std::mem::take(&mut self.changed);
+        for unseen in &mut self.unseen {
+            unseen.union(&changed);
+        }
+        std::mem::take(&mut self.unseen[watcher as usize])
+    }
+
+    /// Has a watcher look at a partition again.
+    pub(crate) fn revisit(&mut self, watcher: Watcher, id: PartitionId) {
+        self.unseen[watcher as usize].insert(id);
+    }
+
+    pub(crate) fn revisit_all(&mut self, watcher: Watcher) {
+        self.unseen[watcher as usize] = Changed::ALL;
     }
 }

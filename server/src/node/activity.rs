@@ -9,11 +9,12 @@
 
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use replica::TICK_MS;
+use tokio::sync::Notify;
 
 use crate::os::thread::ThreadProbe;
 
@@ -22,6 +23,8 @@ const TICK_TIME: Duration = Duration::from_millis(TICK_MS);
 const LATE_TIME: Duration = Duration::from_millis(50);
 /// A longer gap between two rounds is a pause of the process, after which its peers may have bypassed it.
 const PAUSE_TIME: Duration = Duration::from_millis(300);
+const _: () =
+    assert!(PAUSE_TIME.as_millis() > replica::HEARTBEAT_MS as u128, "an idle node has a round at each heartbeat");
 /// A worker is stuck if one wait, such as a read of the disk, takes this long.
 const BLOCKED_TIME: Duration = Duration::from_millis(500);
 
@@ -45,6 +48,10 @@ pub(crate) struct Activity {
     workers: Vec<WorkerActivity>,
     busy_ms: AtomicU64,
     awake: Mutex<Range<Instant>>,
+    /// Whether a worker has had a command or a message, or has sent one, since the last round.
+    is_in_use: AtomicBool,
+    /// Notified when the next round may be due sooner than planned.
+    pub(crate) schedule_changed: Notify,
 }
 
 impl Activity {
@@ -52,7 +59,32 @@ impl Activity {
         let now = Instant::now();
         let worker =
             |_| WorkerActivity { free_at: Mutex::new(now), progress: AtomicU64::new(0), probe: OnceLock::new() };
-        Self { workers: (0..workers).map(worker).collect(), busy_ms: AtomicU64::new(0), awake: Mutex::new(now..now) }
+        Self {
+            workers: (0..workers).map(worker).collect(),
+            busy_ms: AtomicU64::new(0),
+            awake: Mutex::new(now..now),
+            is_in_use: AtomicBool::new(false),
+            schedule_changed: Notify::new(),
+        }
+    }
+
+    /// Records work for clients or peers, which needs frequent rounds.
+    #[inline]
+    pub(crate) fn note_use(&self) {
+        if !self.is_in_use() {
+            self.is_in_use.store(true, Ordering::Relaxed);
+            self.schedule_changed.notify_one();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the node was used since the last call.
+    pub(crate) fn take_use(&self) -> bool {
+        self.is_in_use.swap(false, Ordering::Relaxed)
     }
 
     /// Makes the calling thread the worker with this index.

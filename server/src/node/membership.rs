@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
 use replica::{Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, View};
+use tokio::sync::watch;
 
 use crate::node::bootstrap::Bootstrap;
 use crate::node::holdings::PartitionChanges;
@@ -25,6 +26,8 @@ pub(crate) const REDIS_SKETCHES: &[u8] = b"redis-sketches";
 pub(crate) struct Membership {
     cluster: Mutex<Cluster>,
     view: RwLock<Arc<View>>,
+    /// Signals each new view.
+    pub(crate) views: watch::Sender<()>,
     incarnation: AtomicU32,
     /// Whether some partition has no reachable owner.
     pub(crate) has_orphan_partitions: AtomicBool,
@@ -56,6 +59,7 @@ impl Membership {
     pub(crate) fn new(cluster: Cluster, incarnation: Incarnation, join: Join) -> Self {
         Self {
             view: RwLock::new(Arc::clone(cluster.view())),
+            views: watch::Sender::default(),
             cluster: Mutex::new(cluster),
             incarnation: AtomicU32::new(incarnation.0),
             has_orphan_partitions: AtomicBool::new(false),
@@ -133,6 +137,7 @@ impl Node {
                 ClusterAction::Decided(decisions) => self.apply_decisions(&decisions),
             }
         }
+        self.activity.schedule_changed.notify_one();
     }
 
     /// Stores new cluster metadata, and applies it to everything that it configures.
@@ -207,6 +212,7 @@ impl Node {
 
     fn publish_view(&self, view: Arc<View>, decisions: &Decisions) {
         let before = self.assume_view(Arc::clone(&view));
+        self.membership.views.send_replace(());
         conditions::log_changes(&before, &view);
         if view.differs_only_in_conditions(&before) {
             if PartitionId::all().any(|partition| view.coordinator(partition) != before.coordinator(partition)) {

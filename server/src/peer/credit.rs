@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
-use tokio::time::timeout;
 
+use crate::os::ticks::aligned_interval;
 use crate::peer::HEARTBEAT_TIME;
 use crate::peer::frame::invalid;
 use crate::peer::lane::Lane;
@@ -99,11 +99,11 @@ impl Credit {
     /// Reports the processed bytes to the sender until the connection closes.
     pub(crate) async fn send_reports(&self, mut stream: impl AsyncWrite + Unpin, has_heartbeats: bool) {
         let mut total_bytes = 0_u64;
+        let mut beats = aligned_interval(HEARTBEAT_TIME);
         loop {
-            if has_heartbeats && !self.is_quiet.load(Ordering::Relaxed) {
-                let _ = timeout(HEARTBEAT_TIME, self.report_due.notified()).await;
-            } else {
-                self.report_due.notified().await;
+            tokio::select! {
+                () = self.report_due.notified() => {}
+                _ = beats.tick(), if has_heartbeats && !self.is_quiet.load(Ordering::Relaxed) => {}
             }
             let more_bytes = self.processed_bytes.swap(0, Ordering::AcqRel);
             total_bytes += more_bytes as u64;

@@ -11,8 +11,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
+use crate::os::ticks::aligned_interval;
 use crate::peer::batch::{PendingFrames, QueuedFrame};
 use crate::peer::counters::Counters;
 use crate::peer::credit::{FRAME_OVERHEAD_BYTES, SendWindow};
@@ -229,9 +230,8 @@ impl LaneQueue {
         let mut out = Vec::new();
         let mut reports = [0; 64];
         let mut window = SendWindow::new(self.lane, sequence.has_heartbeats());
-        let mut beats = interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME);
+        let mut beats = aligned_interval(HEARTBEAT_TIME);
         let mut silent_beats = 0;
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ready_at = None;
         let mut idle_beats = 0;
         let mut is_quiet = false;

@@ -111,6 +111,7 @@ impl Node {
                 scrubs: Scrubs::new(workers),
                 live_bytes: LiveBytes::new(workers),
                 table_bytes: AtomicU64::new(0),
+                space_is_low: Default::default(),
                 _lock: lock,
             },
             slots: Slots::new(has_one_slot),

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use replica::SoleWrites;
+use tokio::sync::Notify;
 
 use crate::os::files::{remove_durably, replace_durably};
 use crate::os::logging::one_line;
@@ -27,6 +28,7 @@ pub(crate) struct Losses {
     descriptions: Mutex<Vec<String>>,
     /// The last report of each worker.
     sole_writes: Mutex<Vec<SoleWrites>>,
+    pub(crate) sole_writes_changed: Notify,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -46,6 +48,7 @@ impl Losses {
             directory: directory.map(Path::to_owned),
             descriptions: Mutex::new(descriptions),
             sole_writes: Mutex::new(vec![SoleWrites::Unknown; workers]),
+            sole_writes_changed: Notify::new(),
         }
     }
 
@@ -80,7 +83,9 @@ impl Losses {
     }
 
     pub(crate) fn set_sole_writes(&self, worker: usize, state: SoleWrites) {
-        lock(&self.sole_writes)[worker] = state;
+        if std::mem::replace(&mut lock(&self.sole_writes)[worker], state) != state {
+            self.sole_writes_changed.notify_one();
+        }
     }
 
     /// Brings the marker file in line with the workers' reports.

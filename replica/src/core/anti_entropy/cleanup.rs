@@ -4,6 +4,7 @@ use crate::core::{Core, TICKS_PER_ROUND, TurnState};
 use crate::id::{Incarnation, PartitionId};
 use crate::layout::View;
 use crate::partition::Partition;
+use crate::partition::{Changed, Watcher};
 
 /// The most logs that a tick truncates, or prunes outside their rounds.
 const LOGS_PER_TICK: usize = 8;
@@ -49,10 +50,16 @@ impl Core {
     }
 
     /// Runs a tick's share of the pruning and the truncation of logs.
-    pub(in crate::core) fn shorten_logs(&mut self, turn: &mut TurnState<'_>) {
+    pub(in crate::core) fn shorten_logs(&mut self, turn: &mut TurnState<'_>, changed: Changed) {
         // A hot partition logs more in a round than the round's own step deletes.
-        let behind = self.partitions.iter().filter(|local| local.has_log_backlog() && !self.jobs.is_busy(local.id));
-        let mut logs: Vec<(u64, PartitionId)> = behind.map(|local| (local.log_bytes(), local.id)).collect();
+        let mut logs: Vec<(u64, PartitionId)> = Vec::new();
+        for partition in changed {
+            let Some(local) = self.partitions.get(partition).filter(|local| local.has_log_backlog()) else { continue };
+            if !self.jobs.is_busy(partition) {
+                logs.push((local.log_bytes(), partition));
+            }
+            self.partitions.revisit(Watcher::Tick, partition);
+        }
         logs.sort_unstable();
         for (_, partition) in logs.into_iter().rev().take(LOGS_PER_TICK) {
             // The partition's round repeats a step that fails, and raises the alarm.
@@ -64,8 +71,10 @@ impl Core {
         if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
             self.truncate_logs(turn);
         }
-        for local in self.partitions.iter_mut() {
-            local.reset_pruning_pace();
+        for partition in changed {
+            if let Some(local) = self.partitions.get_mut_unwatched(partition) {
+                local.reset_pruning_pace();
+            }
         }
     }
 

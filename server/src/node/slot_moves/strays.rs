@@ -18,6 +18,7 @@ pub(crate) struct Strays {
     pub(crate) has_suspects: Notify,
     /// The partitions that may have retractions.
     retracting: Mutex<BTreeSet<PartitionId>>,
+    pub(crate) has_retracting: Notify,
     /// See [`replica::Core::set_late_nodes`].
     late_nodes: Mutex<BTreeSet<NodeId>>,
     /// Whether the node has an application, whose procedures can store any key in any partition.
@@ -31,6 +32,13 @@ impl Strays {
 
     pub(crate) fn retracting(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
         self.retracting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn note_retracting(&self, partitions: impl Iterator<Item = PartitionId>) {
+        for partition in partitions {
+            self.retracting().insert(partition);
+            self.has_retracting.notify_one();
+        }
     }
 
     pub(crate) fn suspects(&self) -> MutexGuard<'_, BTreeMap<PartitionId, bool>> {

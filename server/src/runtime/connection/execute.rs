@@ -31,6 +31,7 @@ impl Connection {
     pub(super) fn run_commands(&mut self) {
         // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
+        self.node.activity.note_use();
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
         let ends_at = began + TURN_TIME;

@@ -18,6 +18,7 @@ use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
 use crate::node::shards::{Shard, Shards};
 use crate::node::slot_moves::DRAIN_POLL_TIME;
+use crate::os::ticks::Ticks;
 use crate::runtime::worker::settings::{Share, cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
@@ -54,8 +55,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node, shards)?)), Rc::default());
     worker.0.borrow().node.activity.register_worker(index);
     ready();
-    let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut ticks = Ticks::every(Duration::from_millis(TICK_MS));
     let mut turn = Vec::with_capacity(TURN_MESSAGES);
     // When the connections last ran.
     let mut yielded_at = Instant::now();
@@ -70,7 +70,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
             }
             due = ticks.tick() => {
                 let now = Instant::now();
-                worker.crowd().tick(now, now.saturating_duration_since(due.into_std()));
+                worker.crowd().tick(now, now.saturating_duration_since(due));
                 true
             }
             // Let the connections run first.
@@ -96,6 +96,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
 impl WorkerRef {
     fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
         let worker = &mut *self.0.borrow_mut();
+        worker.node.activity.note_use();
         match message {
             ToWorker::Event(view @ Event::View(_)) => {
                 // A node that the view has as reachable may have come back as another release.
@@ -324,7 +325,7 @@ impl WorkerRef {
         worker.node.storage.losses.set_sole_writes(worker.index, core.sole_writes());
         worker.node.stats.count_expired_keys(core.take_ended_keys());
         worker.node.stats.count_hedges(core.take_hedges());
-        worker.node.slot_moves.strays.retracting().extend(core.take_retracting());
+        worker.node.slot_moves.strays.note_retracting(core.take_retracting());
         let hint_stats = core.take_standing();
         worker.node.peers.note_hint_stats(std::mem::replace(&mut worker.stand_in_bytes, hint_stats.bytes), hint_stats);
         let before_bytes = std::mem::replace(&mut worker.waiting_bytes, core.waiting_bytes());

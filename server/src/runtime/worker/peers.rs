@@ -43,6 +43,7 @@ impl Worker {
         for (to, messages) in self.outgoing.iter_mut().filter(|(_, messages)| !messages.is_empty()) {
             self.shared.used_keys.borrow_mut().send_to(*to, &self.node);
             self.node.peers.send_turn(*to, messages);
+            self.node.activity.note_use();
             messages.clear();
             messages.shrink_to(TURN_MESSAGES);
         }

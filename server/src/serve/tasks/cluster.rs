@@ -5,8 +5,9 @@ use std::time::Duration;
 use replica::{HEARTBEAT_MS, PartitionId, Presence};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Task, every};
+use super::Task;
 use crate::node::Node;
+use crate::os::ticks::Ticks;
 
 /// Changes of partitions are collected for at least this long.
 const GATHER_TIME: Duration = Duration::from_millis(20);
@@ -15,7 +16,7 @@ const MIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends heartbeats and drives the failure detector.
 pub(super) async fn send_heartbeats(task: Task) {
-    let mut ticks = every(Duration::from_millis(HEARTBEAT_MS));
+    let mut ticks = Ticks::every(Duration::from_millis(HEARTBEAT_MS));
     loop {
         ticks.tick().await;
         task.start_round();
@@ -31,7 +32,7 @@ pub(super) async fn send_heartbeats(task: Task) {
 
 /// Renews and expires the watches and presences of open documents, and the watches of feeds.
 pub(super) async fn renew_rooms(task: Task) {
-    let mut ticks = every(Duration::from_secs(1));
+    let mut ticks = Ticks::every(Duration::from_secs(1));
     loop {
         ticks.tick().await;
         task.start_round();
@@ -85,7 +86,7 @@ fn record_lost_partitions(bootstrapped: impl Iterator<Item = PartitionId>, node:
 
 /// Reports the progress of the partitions that are being copied.
 pub(super) async fn report_bootstrap(task: Task) {
-    let mut ticks = every(Duration::from_secs(1));
+    let mut ticks = Ticks::every(Duration::from_secs(1));
     loop {
         ticks.tick().await;
         task.start_round();
@@ -96,7 +97,7 @@ pub(super) async fn report_bootstrap(task: Task) {
 
 /// Compares the node's clock with those of its peers.
 pub(super) async fn compare_clocks(task: Task) {
-    let mut ticks = every(Duration::from_secs(1));
+    let mut ticks = Ticks::every(Duration::from_secs(1));
     let mut had_problem = false;
     loop {
         ticks.tick().await;
@@ -114,7 +115,7 @@ pub(super) async fn compare_clocks(task: Task) {
 }
 
 pub(super) async fn announce_interests(task: Task) {
-    let mut ticks = every(Duration::from_millis(500));
+    let mut ticks = Ticks::every(Duration::from_millis(500));
     loop {
         ticks.tick().await;
         task.start_round();

@@ -1,12 +1,15 @@
 //! The task that pings the peers, declares this node's condition to them, and tells them when it is busy.
+//!
+//! It has a round every 50 ms while the node is used or anything is in doubt, and otherwise one with each heartbeat.
 
 use std::time::{Duration, Instant};
 
-use replica::{Condition, PING_MS};
+use replica::{Condition, HEARTBEAT_MS, PING_MS};
 
-use super::{Task, every};
+use super::Task;
 use crate::node::Node;
 use crate::node::activity::{ActivityWatch, Load};
+use crate::os::ticks::{Timer, next_multiple};
 use crate::peer::PeerFrame;
 
 /// A disk is slow if one write or sync takes this long, or its backlog is over the limit for this long.
@@ -40,6 +43,7 @@ impl DiskWatch {
 struct LoadWatch {
     activity: ActivityWatch,
     stuck_at: Option<Instant>,
+    was_free: bool,
 }
 
 impl LoadWatch {
@@ -48,7 +52,9 @@ impl LoadWatch {
         let now = Instant::now();
         let was_stuck = self.stuck_at.is_some_and(|at| now - at < RECOVERY_TIME);
         let command_limit = 2 * Duration::from_millis(node.config.script_ms.get()) + COMMIT_TIME;
-        match self.activity.round(&node.activity, now, command_limit) {
+        let load = self.activity.round(&node.activity, now, command_limit);
+        self.was_free = load == Load::Free;
+        match load {
             Load::Free => {}
             Load::Busy(busy_ms) => {
                 for peer in node.view().alive.iter().filter(|peer| **peer != node.id) {
@@ -69,14 +75,37 @@ impl LoadWatch {
     }
 }
 
+/// Waits until the round after the one at `last_at` is due.
+async fn next_round(timer: &mut Timer, last_at: Instant, is_calm: bool, node: &Node) {
+    let earliest_at = next_multiple(Duration::from_millis(PING_MS), last_at);
+    if !is_calm {
+        return timer.sleep_until(earliest_at).await;
+    }
+    while !node.activity.is_in_use() {
+        let mut due_at = next_multiple(Duration::from_millis(HEARTBEAT_MS), last_at);
+        let now_ms = node.now_ms();
+        if let Some(due_ms) = node.cluster(|cluster| cluster.ping_due_ms(now_ms)) {
+            due_at = due_at.min(Instant::now() + Duration::from_millis(due_ms.saturating_sub(now_ms)));
+        }
+        tokio::select! {
+            biased;
+            () = timer.sleep_until(due_at) => return,
+            () = node.activity.schedule_changed.notified() => {}
+        }
+    }
+    timer.sleep_until(earliest_at).await;
+}
+
 pub(super) async fn run(task: Task) {
     let node = &task.node;
-    let mut ticks = every(Duration::from_millis(PING_MS));
+    let mut timer = Timer::new();
     let mut disk = DiskWatch::default();
-    let mut load = LoadWatch { activity: ActivityWatch::new(&node.activity, Instant::now()), stuck_at: None };
+    let activity = ActivityWatch::new(&node.activity, Instant::now());
+    let mut load = LoadWatch { activity, stuck_at: None, was_free: true };
     loop {
-        ticks.tick().await;
         task.start_round();
+        let began = Instant::now();
+        let was_used = node.activity.take_use();
         let is_stuck = load.report(node);
         let mut condition = (disk.is_slow(node) || is_stuck).then_some(Condition::SlowDisk);
         if node.disk.space.level().is_full {
@@ -89,5 +118,8 @@ pub(super) async fn run(task: Task) {
             cluster.ping(now, &|peer| node.peers.take_use(peer), out);
         });
         task.finish_round(None);
+
+        let is_calm = !was_used && load.was_free && disk.waited.is_zero();
+        next_round(&mut timer, began, is_calm, node).await;
     }
 }

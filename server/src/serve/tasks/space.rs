@@ -11,7 +11,8 @@ use crate::node::Node;
 use crate::storage::engine::EngineKind;
 use crate::storage::space::{AMPLE_BYTES, Level};
 
-/// The pause between two measurements, with ample free space and with less.
+/// The pause between two measurements, with four times the ample free space, with ample space, and with less.
+const RESTING_TIME: Duration = Duration::from_secs(1);
 const RELAXED_TIME: Duration = Duration::from_millis(250);
 const ALERT_TIME: Duration = Duration::from_millis(10);
 /// The least pause between two reclaims, and the longest wait for the checkpoint before one.
@@ -25,6 +26,7 @@ pub(super) async fn watch(task: Task) {
     // The most room that there has been while snapshots were open.
     let mut best_room = 0;
     let mut has_warned = false;
+    let mut views = node.membership.views.subscribe();
     loop {
         task.start_round();
         let level = space.measure(node.disk.log_stats().bytes, node.disk.records().needs_room());
@@ -43,8 +45,17 @@ pub(super) async fn watch(task: Task) {
         } else if level.spare() > 4 * level.volume.reserve {
             has_warned = false;
         }
+        if level.is_full || level.is_low() {
+            node.storage.space_is_low.notify_one();
+        }
         task.finish_round(None);
-        sleep(if level.room > AMPLE_BYTES { RELAXED_TIME } else { ALERT_TIME }).await;
+        let pause = match level.room {
+            room if room > 4 * AMPLE_BYTES => RESTING_TIME,
+            room if room > AMPLE_BYTES => RELAXED_TIME,
+            _ => ALERT_TIME,
+        };
+        // A view may tell of other nodes that are full.
+        let _ = timeout(pause, views.changed()).await;
     }
 }
 
@@ -123,6 +134,11 @@ pub(super) async fn reclaim(task: Task) {
         if !is_needed {
             last = now;
             is_due = true;
+            if !last.level.is_low() {
+                node.storage.space_is_low.notified().await;
+                last = Contents::of(node);
+                pause = Duration::ZERO;
+            }
             continue;
         }
         let is_urgent = now.has_shrunk_since(&last) || space.has_waiting_write();

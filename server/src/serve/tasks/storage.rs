@@ -117,13 +117,22 @@ pub(super) async fn save_node_file(task: Task, needs_bootstrap: bool) {
     let node = &task.node;
     // When the recovery was last checked, while it goes on.
     let mut checked_at = needs_bootstrap.then(Instant::now);
+    let mut views = node.membership.views.subscribe();
     loop {
-        sleep(SAVE_TIME).await;
         task.start_round();
+        views.mark_unchanged();
         save_member_list(node);
         if checked_at.is_some_and(|at| at.elapsed() >= RECOVERY_CHECK_TIME) {
             checked_at = recovery::check_progress(node).then(Instant::now);
         }
-        task.finish_round(node.storage.losses.save_sole_writes().err().map(|why| why.to_string()));
+        let saved = node.storage.losses.save_sole_writes();
+        task.finish_round(saved.as_ref().err().map(ToString::to_string));
+        sleep(SAVE_TIME).await;
+        if saved.is_ok() && checked_at.is_none() {
+            tokio::select! {
+                _ = views.changed() => {}
+                () = node.storage.losses.sole_writes_changed.notified() => {}
+            }
+        }
     }
 }

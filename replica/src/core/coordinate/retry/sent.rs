@@ -19,19 +19,23 @@ struct SentWrite {
     is_overtaken: bool,
 }
 
-/// By partition number, in the order of their tickets. A write that has failed stays until the next tick.
+/// A write that has failed stays until the next tick.
 #[derive(Debug)]
-pub(in crate::core) struct SentWrites(Box<[VecDeque<SentWrite>]>);
+pub(in crate::core) struct SentWrites {
+    /// By partition number, in the order of their tickets.
+    by_partition: Box<[VecDeque<SentWrite>]>,
+    may_have_any: bool,
+}
 
 impl Default for SentWrites {
     fn default() -> Self {
-        Self((0..PARTITIONS).map(|_| VecDeque::new()).collect())
+        Self { by_partition: (0..PARTITIONS).map(|_| VecDeque::new()).collect(), may_have_any: false }
     }
 }
 
 impl Core {
     fn sent_writes(&self, partition: PartitionId) -> &VecDeque<SentWrite> {
-        &self.sent_writes.0[usize::from(partition.number())]
+        &self.sent_writes.by_partition[usize::from(partition.number())]
     }
 
     #[inline]
@@ -39,13 +43,14 @@ impl Core {
         let source = self.pipelines.source_of(origin);
         let key_hash = only_key_of(write, self.procedures.as_ref());
         let sent = SentWrite { ticket, source, key_hash, is_overtaken: false };
-        self.sent_writes.0[usize::from(write.partition.number())].push_back(sent);
+        self.sent_writes.by_partition[usize::from(write.partition.number())].push_back(sent);
+        self.sent_writes.may_have_any = true;
     }
 
     /// Records that a forwarded write was executed.
     #[inline]
     pub(in crate::core::coordinate) fn record_executed(&mut self, partition: PartitionId, ticket: Ticket) {
-        let sent = &mut self.sent_writes.0[usize::from(partition.number())];
+        let sent = &mut self.sent_writes.by_partition[usize::from(partition.number())];
         if sent.pop_front_if(|first| first.ticket == ticket).is_some() {
             return;
         }
@@ -73,10 +78,14 @@ impl Core {
     }
 
     pub(in crate::core::coordinate) fn forget_failed_writes(&mut self) {
-        let mut all = std::mem::take(&mut self.sent_writes.0);
+        if !std::mem::take(&mut self.sent_writes.may_have_any) {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.sent_writes.by_partition);
         for sent in all.iter_mut().filter(|sent| !sent.is_empty()) {
             sent.retain(|write| self.awaits_result(write.ticket));
+            self.sent_writes.may_have_any |= !sent.is_empty();
         }
-        self.sent_writes.0 = all;
+        self.sent_writes.by_partition = all;
     }
 }

@@ -18,7 +18,11 @@ pub(super) async fn run(node: &Node) {
     let strays = &node.slot_moves.strays;
     let mut last_roster = None;
     let mut unchanged_since = Instant::now();
+    let mut views = node.membership.views.subscribe();
+    let mut rules = node.slot_moves.changes.subscribe();
     loop {
+        views.mark_unchanged();
+        rules.mark_unchanged();
         let roster = roster(&node.view());
         // This node cannot know what it has missed. Of two nodes, neither moves keys alone.
         if roster.members.len() > 2 && (last_roster.is_none() || !roster.has_majority()) {
@@ -42,6 +46,14 @@ pub(super) async fn run(node: &Node) {
             }
         }
         sleep(PAUSE).await;
+        let is_settled = has_current_rules && !node.slots.is_moving() && strays.late_nodes().is_empty();
+        if is_settled && strays.retracting().is_empty() {
+            tokio::select! {
+                _ = views.changed() => {}
+                _ = rules.changed() => {}
+                () = strays.has_retracting.notified() => {}
+            }
+        }
     }
 }
 

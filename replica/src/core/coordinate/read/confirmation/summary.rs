@@ -10,7 +10,7 @@ use crate::core::coordinate::read::confirmation::MAX_MEMBERS;
 use crate::digest::mix;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::pack::bundle::summary::{Followed, SummaryReport};
-use crate::partition::Partition;
+use crate::partition::{Partition, Watcher};
 
 /// The state of one or more partitions with the same coordinator. All fields are sums, which wrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -145,9 +145,9 @@ impl Core {
         let sums = &mut self.confirmations.sums;
         if sums.parts.is_empty() {
             sums.parts.resize(PARTITIONS.into(), Summary::default());
-            self.partitions.mark_all_changed();
+            self.partitions.revisit_all(Watcher::Summaries);
         }
-        while let Some(partition) = self.partitions.take_changed() {
+        for partition in self.partitions.take_changed(Watcher::Summaries) {
             // New routes discard all sums, so a partition stays with its coordinator.
             let (Some(owners), Some(local)) = (self.bundles.owners(partition), self.partitions.get(partition)) else {
                 continue;
