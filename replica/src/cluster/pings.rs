@@ -125,7 +125,7 @@ impl Cluster {
     }
 
     /// Pings the peers that `is_in_use` reports as having been sent a core's message since the last call, and those in doubt.
-    /// Call it every [`PING_MS`]. Without it, only heartbeats judge the peers.
+    /// Call it every [`PING_MS`], or on an idle node when [`Cluster::ping_due_ms`] says. Without it, only heartbeats judge the peers.
     pub fn ping(&mut self, now_ms: u64, is_in_use: &dyn Fn(NodeId) -> bool, out: &mut Vec<ClusterAction>) {
         // A stall of this node is not the silence of a peer.
         let listened_ms = now_ms.saturating_sub(self.pings.last_round_ms).min(PING_MS + PING_MS / 2);

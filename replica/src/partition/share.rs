@@ -48,7 +48,7 @@ pub(crate) enum Watcher {
 #[derive(Debug)]
 pub(crate) struct Partitions {
     by_number: Vec<Option<Box<Partition>>>,
-    /// Those that no watcher has seen. Every mutable borrow adds one, so that no change can be missed.
+    /// Those that no watcher has seen. A mutable borrow adds its partition, so that no change can be missed.
     changed: Changed,
     /// For each watcher, those that only others have seen.
     unseen: [Changed; 3],

@@ -170,7 +170,15 @@ impl ActivityWatch {
 
     /// Looks at the workers. No command keeps one from making progress for `command_limit`.
     pub(crate) fn round(&mut self, activity: &Activity, now: Instant, command_limit: Duration) -> Load {
-        let was_paused = now - self.last_round_at > PAUSE_TIME;
+        // The rounds of an idle node are nearly that far apart, so a worker's tick between two counts as one.
+        let mut seen_at = self.last_round_at;
+        for worker in &activity.workers {
+            let free_at = *worker.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+            if free_at <= self.last_round_at + PAUSE_TIME {
+                seen_at = seen_at.max(free_at);
+            }
+        }
+        let was_paused = now.saturating_duration_since(seen_at) > PAUSE_TIME;
         if was_paused {
             // The workers were paused too, so what was seen of them says nothing.
             *self = Self::new(activity, now);
@@ -252,6 +260,16 @@ mod tests {
         let resumed = start + ms(30_000);
         assert_eq!(watch.round(&activity, resumed, LIMIT), Load::Free);
         assert_eq!((activity.busy_ms(), activity.awake()), (0, resumed..resumed));
+    }
+
+    #[test]
+    fn late_round_is_no_pause_if_a_worker_has_ticked_in_time() {
+        for (ticked_ms, was_paused) in [(200, false), (390, true)] {
+            let (activity, mut watch, start) = started();
+            activity.note_free(0, start + ms(ticked_ms));
+            watch.round(&activity, start + ms(400), LIMIT);
+            assert_eq!(activity.awake().is_empty(), was_paused);
+        }
     }
 
     #[test]

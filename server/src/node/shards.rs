@@ -16,9 +16,6 @@ use crate::node::Node;
 use crate::storage::disk::core_disk::CoreDisk;
 use crate::storage::engine::store::PrefixRemovals;
 
-/// A worker that holds its lock for longer runs a long command.
-const BUSY_TIME: Duration = Duration::from_millis(2);
-
 pub(crate) type ShardGuard<'s> = MutexGuard<'s, Shard>;
 
 /// One worker's partitions and their records.
@@ -96,10 +93,10 @@ impl Shards {
         self.0[worker].shard.wait().lock()
     }
 
-    /// As [`Shards::lock`], unless the worker has not started, or keeps the lock for long.
+    /// As [`Shards::lock`], unless the worker has not started, or the lock is not free in time.
     #[inline]
-    pub(crate) fn lock_unless_busy(&self, worker: usize) -> Option<ShardGuard<'_>> {
-        self.0[worker].shard.get()?.try_lock_for(BUSY_TIME)
+    pub(crate) fn lock_within(&self, worker: usize, time: Duration) -> Option<ShardGuard<'_>> {
+        self.0[worker].shard.get()?.try_lock_for(time)
     }
 
     pub(crate) fn note_flushed(&self, worker: usize, batch: BatchSeq) {

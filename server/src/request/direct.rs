@@ -97,6 +97,8 @@ pub(crate) struct WorkerContext {
     /// For each worker, whether this turn has changed its shard directly.
     pub(crate) has_pending_wal: Box<[Cell<bool>]>,
     pub(crate) used_keys: RefCell<UsedKeys>,
+    /// For each worker, whether the last read has waited for its lock in vain.
+    is_busy: Box<[Cell<bool>]>,
 }
 
 impl WorkerContext {
@@ -110,6 +112,7 @@ impl WorkerContext {
             clock: WorkerClock::new(Arc::clone(&node.clock)),
             has_pending_wal: vec![Cell::new(false); node.workers()].into(),
             used_keys: RefCell::default(),
+            is_busy: vec![Cell::new(false); node.workers()].into(),
         }
     }
 
@@ -164,7 +167,7 @@ impl Direct {
         }
     }
 
-    /// Has the coordinators of these keys told that they were used.
+    /// Queues a report of these keys' use for their coordinators.
     pub(crate) fn report_use(&self, database: Namespace, keys: &[&[u8]]) {
         self.worker.used_keys.borrow_mut().add(database, keys, &self.worker.node);
     }

@@ -11,11 +11,14 @@ use replica::{Confirmation, Core, Declined, Event, Exposure, Namespace, Now, PAR
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use crate::keyspace::slots::Slots;
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::node::shards::{Shard, ShardGuard};
 use crate::request::direct::{Direct, Reach, Work};
 
 const WORDS: usize = PARTITIONS as usize / 64;
+/// The longest wait for another worker's lock.
+const LOCK_TIME: Duration = Duration::from_millis(2);
 
 /// The confirmations that a connection waits for, each with the worker whose core gives it.
 pub(crate) type Awaited = SmallVec<[(usize, oneshot::Receiver<Confirmation>); 1]>;
@@ -29,6 +32,8 @@ pub(crate) struct OwnCopy {
     has_asked: Cell<bool>,
     /// Each with the worker whose core has given it.
     confirmations: RefCell<SmallVec<[(usize, Confirmation); 1]>>,
+    /// The version of the slot rules under which they were asked for.
+    rules_version: Cell<u64>,
     /// The time that they took, which counts towards the latency of each read.
     pub(crate) waited: Cell<Duration>,
     /// One bit for each partition with a request that was in flight when they were asked for, or is newer.
@@ -43,6 +48,14 @@ impl OwnCopy {
     pub(crate) fn note_input(&self) {
         self.has_asked.set(false);
         self.confirmations.borrow_mut().clear();
+    }
+
+    /// Drops the confirmations if keys have moved since, while the connection waited for its client.
+    #[inline]
+    pub(crate) fn check_rules(&self, slots: &Slots) {
+        if self.has_confirmation() && slots.version() != self.rules_version.get() {
+            self.note_input();
+        }
     }
 
     #[inline]
@@ -109,6 +122,7 @@ impl Direct {
             owners.end = owners.start + 1;
         }
 
+        self.own_copy.rules_version.set(node.slots.version());
         let mut awaited = Awaited::new();
         for owner in owners {
             let Some(mut shard) = self.lock_for_read(owner) else { continue };
@@ -116,7 +130,9 @@ impl Direct {
                 continue;
             }
             let now = Now { mono_ms: shard.mono_ms(at), ..worker.clock.now_at(at) };
-            shard.core.set_rules_version(node.slots.version());
+            shard.core.set_rules_version(self.own_copy.rules_version.get());
+            // New rules end the earlier rounds.
+            shard.deliver_confirmations();
             let Some(round) = shard.core.confirm(now, only_partition, quorum) else { continue };
             let (sender, receiver) = oneshot::channel();
             shard.confirmation_waiters.push((round, sender));
@@ -130,10 +146,14 @@ impl Direct {
         awaited
     }
 
-    /// Locks a worker's shard, unless it has stopped or runs a long command. This worker has other partitions to serve meanwhile.
+    /// Locks a worker's shard, unless it has stopped or is busy. This worker has its own partitions to serve, so it waits only
+    /// briefly, and only once for each long command.
     #[inline]
     fn lock_for_read(&self, owner: usize) -> Option<ShardGuard<'_>> {
-        let shard = self.worker.shards.lock_unless_busy(owner)?;
+        let is_busy = &self.worker.is_busy[owner];
+        let shard = self.worker.shards.lock_within(owner, if is_busy.get() { Duration::ZERO } else { LOCK_TIME });
+        is_busy.set(shard.is_none());
+        let shard = shard?;
         if shard.is_stopped { None } else { Some(shard) }
     }
 

@@ -1,8 +1,12 @@
 //! Lets the reads of a connection in a cluster take the [direct route](crate::request::direct), behind one confirmation.
 
-use std::time::Instant;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use replica::PartitionId;
+use tokio::time::timeout_at;
 
 use crate::command::dispatch;
 use crate::command::requests::default_read_quorum;
@@ -14,25 +18,49 @@ use crate::runtime::connection::Connection;
 /// A confirmation of all partitions takes a query to each of two peers from each worker. Fewer keys are cheaper to read one by one.
 const MIN_KEYS_PER_WORKER: usize = 2;
 
+/// Once one worker has given its confirmation, the others get as long again, and at least this long.
+const MIN_STRAGGLER_TIME: Duration = Duration::from_millis(20);
+
 /// The confirmations that the next command waits for.
 pub(super) struct Confirming {
     awaited: Awaited,
     asked_at: Instant,
+    /// The end of the wait for a worker that has stalled. The commands may need none of its keys.
+    deadline: Option<Instant>,
 }
 
 impl Confirming {
-    /// Waits for all of them, and hands them to the connection's reads. It may be cancelled and called again.
+    /// Waits for them, and hands them to the connection's reads. It may be cancelled and called again.
     pub(super) async fn receive(this: &mut Option<Self>, own_copy: &OwnCopy) {
         let Some(confirming) = this else { return std::future::pending().await };
-        while let Some((worker, receiver)) = confirming.awaited.last_mut() {
-            // A worker that stops gives none.
-            if let Ok(confirmation) = receiver.await {
-                own_copy.add(*worker, confirmation);
+        while !confirming.awaited.is_empty() {
+            let deadline = confirming.deadline;
+            let next = poll_fn(|context| confirming.poll_next(context, own_copy));
+            if let Some(deadline) = deadline {
+                if timeout_at(deadline.into(), next).await.is_err() {
+                    break;
+                }
+            } else {
+                next.await;
+                confirming.deadline = Some(Instant::now() + confirming.asked_at.elapsed().max(MIN_STRAGGLER_TIME));
             }
-            confirming.awaited.pop();
         }
         own_copy.waited.set(confirming.asked_at.elapsed());
         *this = None;
+    }
+
+    /// Takes the result of any one worker.
+    fn poll_next(&mut self, context: &mut Context<'_>, own_copy: &OwnCopy) -> Poll<()> {
+        for index in 0..self.awaited.len() {
+            let Poll::Ready(result) = Pin::new(&mut self.awaited[index].1).poll(context) else { continue };
+            let (worker, _) = self.awaited.swap_remove(index);
+            // A worker that stops gives none.
+            if let Ok(confirmation) = result {
+                own_copy.add(worker, confirmation);
+            }
+            return Poll::Ready(());
+        }
+        Poll::Pending
     }
 }
 
@@ -82,7 +110,7 @@ impl Connection {
 
         let asked_at = Instant::now();
         let awaited = self.direct.confirm(only_partition, default_read_quorum(&self.node), asked_at);
-        if awaited.is_empty() { None } else { Some(Confirming { awaited, asked_at }) }
+        if awaited.is_empty() { None } else { Some(Confirming { awaited, asked_at, deadline: None }) }
     }
 
     fn partition_of_all(&self, keys: &[&[u8]]) -> Option<PartitionId> {

@@ -32,6 +32,7 @@ impl Connection {
         // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
         self.node.activity.note_use();
+        self.direct.own_copy.check_rules(&self.node.slots);
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
         let ends_at = began + TURN_TIME;

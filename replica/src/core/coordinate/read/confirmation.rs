@@ -40,11 +40,18 @@ pub struct Confirmation {
     /// The [`Confirmations::epoch`] in which it holds.
     epoch: u64,
     only_partition: Option<PartitionId>,
+    /// The number of owners that were reachable, and so may coordinate.
+    reachable_owners: u32,
     /// The coordinators whose partitions are confirmed, each with the lead of its wall clock over this node's.
     coordinators: SmallVec<[(MemberIndex, i64); MAX_MEMBERS]>,
 }
 
 impl Confirmation {
+    /// Returns whether it has the partitions of every coordinator.
+    fn is_complete(&self) -> bool {
+        self.only_partition.is_none() && self.coordinators.len() == self.reachable_owners as usize
+    }
+
     /// Returns the wall-clock time of a partition's coordinator, which decides what has expired. `None` if it is not confirmed.
     #[inline]
     fn wall_ms(&self, bundles: &Bundles, partition: PartitionId, now: Now) -> Option<u64> {
@@ -201,8 +208,12 @@ impl Core {
             self.bundles.add(*member, address, |bundle, _| bundle.add_summary_query(address, ticket, extent));
         }
         self.hedges.start(address, ticket, now.mono_ms);
-        let confirmation =
-            Confirmation { epoch: self.confirmations.epoch, only_partition, coordinators: SmallVec::new() };
+        let confirmation = Confirmation {
+            epoch: self.confirmations.epoch,
+            only_partition,
+            reachable_owners: owners.alive.count_ones(),
+            coordinators: SmallVec::new(),
+        };
         self.confirmations.rounds.push_back(Round {
             ticket,
             generation: self.bundles.generation(),

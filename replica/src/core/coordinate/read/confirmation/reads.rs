@@ -69,7 +69,7 @@ impl Core {
     /// has its confirmation at the same index. `store` must hold the records of all.
     ///
     /// # Errors
-    /// [`Declined`] unless every partition that the read uses is confirmed, and it is short and succeeds.
+    /// [`Declined`] unless all partitions of the cores are confirmed, and the read is short and succeeds.
     ///
     /// # Panics
     /// If there is no core, or one has no confirmation.
@@ -84,7 +84,8 @@ impl Core {
     ) -> Result<R, Declined> {
         assert_eq!(cores.len(), confirmations.len(), "each core has a confirmation");
         for (core, confirmation) in cores.iter().zip(confirmations) {
-            if confirmation.epoch != core.confirmations.epoch {
+            // A read that is declined halfway may have counted hits and misses already.
+            if confirmation.epoch != core.confirmations.epoch || !confirmation.is_complete() {
                 return Err(Declined::NeedsRequest);
             }
         }
