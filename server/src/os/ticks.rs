@@ -88,6 +88,7 @@ mod kernel {
     }
 
     impl Timer {
+        #[expect(deprecated, reason = "its successor is unsafe, and an `OwnedFd` stays open as that requires")]
         pub(super) fn new() -> io::Result<Self> {
             let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
             Ok(Self { file: AsyncFd::with_interest(file, Interest::READABLE)?, armed_for: None })
