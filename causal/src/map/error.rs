@@ -16,7 +16,7 @@ pub enum MapError {
     /// No map has made these changes.
     Malformed,
     /// Two values have one dot: two starts had the same random number, or a key or value differs from its stored or sent copy.
-    /// [`ReplicatedMap::key_of`](crate::ReplicatedMap::key_of) finds the row, and a write to it ends the error.
+    /// [`ReplicatedMap::key_of`](crate::ReplicatedMap::key_of) finds the row. Write its value again, or correct its key in storage.
     DoubleSpent(DoubleSpentDot<Writer>),
     /// The operating system has no random numbers.
     NoRandomNumbers,

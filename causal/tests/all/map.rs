@@ -353,7 +353,7 @@ fn retiring_the_last_peer_drops_all_removals() {
 }
 
 #[test]
-fn key_that_storage_has_changed_stops_the_sync_until_it_is_written_again() {
+fn key_that_storage_has_changed_stops_the_sync_until_it_is_corrected() {
     let (mut phone, mut laptop) = (Device::empty(), Device::empty());
     phone.put("Readme", 1);
     laptop.pull(&phone);
@@ -365,9 +365,11 @@ fn key_that_storage_has_changed_stops_the_sync_until_it_is_written_again() {
     let changes = laptop.map.changes_for(&phone.map.clock());
     let Err(MapError::DoubleSpent(spent)) = phone.map.receive(&changes) else { panic!("the row would be lost") };
     assert_eq!(phone.map.key_of(&spent.0).map(String::as_str), Some("readme"));
-    phone.put("readme", 1);
+    let row = phone.database.rows.remove("readme").unwrap();
+    phone.database.rows.insert("Readme".into(), row);
+    let mut phone = Device::start(&phone.database);
     phone.sync(&mut laptop);
-    assert_eq!(Vec::from_iter(laptop.values().into_keys()), ["other", "readme"]);
+    assert_eq!(Vec::from_iter(laptop.values().into_keys()), ["Readme", "other"]);
 }
 
 #[test]

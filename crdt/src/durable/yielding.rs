@@ -9,7 +9,7 @@
 //! The defaults of a replica with edits are its data, as on a device, and stay. All installs share their dots, and only some of the
 //! edits may have arrived, so a removal could hide what a user has written in them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use causal::{ActorBytes, ActorId, CausalContext, Dot};
@@ -30,9 +30,11 @@ pub(super) struct Yielding<S: StoreBytes> {
     pub(super) legacy_actor: Option<S::Actor>,
     /// Each open session holds a copy. Its peer may rely on the initial changes.
     connections: Connection,
+    /// As `connections`, for the sessions whose peer had no edit when they began.
+    idle_connections: Connection,
     taken_back: Option<TakenBack<S>>,
-    /// The actors of the initial changes that peers have announced, each with whether none of those peers had an edit.
-    announced: BTreeMap<S::Actor, bool>,
+    /// The actors of the initial changes that peers with edits have announced.
+    used_defaults: BTreeSet<S::Actor>,
     /// The defaults that have arrived since the last repair.
     arrivals: Vec<Arrival<S>>,
 }
@@ -57,7 +59,8 @@ impl<S: StoreBytes> Yielding<S> {
             legacy_actor: None,
             connections: Connection::default(),
             taken_back: None,
-            announced: BTreeMap::new(),
+            idle_connections: Connection::default(),
+            used_defaults: BTreeSet::new(),
             arrivals: Vec::new(),
         }
     }
@@ -67,7 +70,11 @@ impl<S: StoreBytes> Yielding<S> {
     }
 
     fn is_connected(&self) -> bool {
-        Arc::strong_count(&self.connections.0) > 1
+        Arc::strong_count(&self.connections.0) > 1 || self.has_idle_peer()
+    }
+
+    fn has_idle_peer(&self) -> bool {
+        Arc::strong_count(&self.idle_connections.0) > 1
     }
 }
 
@@ -119,8 +126,8 @@ where
     /// Prepares for a sync with a peer that has this version.
     pub(super) fn meet_peer(&mut self, theirs: &Version<A>) -> Result<Connection, Error<A>> {
         let has_edits = has_edits(theirs);
-        for actor in theirs.actors().filter(|actor| theirs.of(actor).may_be_initial()) {
-            *self.yielding.announced.entry(actor.clone()).or_insert(true) &= !has_edits;
+        if has_edits {
+            self.yielding.used_defaults.extend(theirs.actors().filter(|it| theirs.of(it).may_be_initial()).cloned());
         }
         if !self.yielding.is_connected() {
             if let Some(taken_back) = &mut self.yielding.taken_back {
@@ -130,7 +137,7 @@ where
                 self.take_back_defaults(theirs.clone())?;
             }
         }
-        Ok(self.yielding.connections.clone())
+        Ok(if has_edits { self.yielding.connections.clone() } else { self.yielding.idle_connections.clone() })
     }
 
     /// Prepares for the merge of a whole state.
@@ -213,9 +220,9 @@ where
         timeless.chain(&self.yielding.legacy_actor).any(|actor| self.state().context().of(actor).is_some())
     }
 
-    /// Notes the defaults in a change that is about to be merged, if only peers without edits have announced it.
+    /// Notes the defaults in a change that is about to be merged, if it can only be from a peer without edits.
     pub(super) fn observe_change_of_defaults(&mut self, delta: &Delta<S>, change: &Change<A>) {
-        if self.yielding.announced.get(&change.actor) == Some(&true) {
+        if self.yielding.has_idle_peer() && !self.yielding.used_defaults.contains(&change.actor) {
             self.observe_defaults(delta, Some(change));
         }
     }
