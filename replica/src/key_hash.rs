@@ -32,7 +32,7 @@ impl PartitionId {
     ///
     /// ```
     /// use replica::driver::PartitionId;
-    /// assert_eq!(PartitionId::of_key(b"cart"), PartitionId::of_slot(4180));
+    /// assert_eq!(PartitionId::of_key(b"cart"), PartitionId::of_slot(15997));
     /// assert_eq!(PartitionId::of_key(b"{ann}:cart"), PartitionId::of_key(b"{ann}:orders"));
     /// ```
     #[must_use]

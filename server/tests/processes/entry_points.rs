@@ -73,9 +73,9 @@ fn every_entry_point_has_a_row() {
 
     // A unit test holds the description to the router.
     let description: serde_json::Value = serde_json::from_str(include_str!("../../src/http/openapi.json")).unwrap();
-    let sources = [include_str!("../../src/http.rs"), include_str!("../../src/http/page.rs")];
-    let others =
-        sources.iter().flat_map(|it| it.split(".route(\"").skip(1)).map(|rest| rest.split('"').next().unwrap());
+    let routes = include_str!("../../src/http.rs").split(".route(\"").skip(1);
+    let files = include_str!("../../src/http/page.rs").lines().filter_map(|line| line.trim().strip_prefix("(\""));
+    let others = routes.chain(files).map(|rest| rest.split('"').next().unwrap());
     has_rows("Routes", description["paths"].as_object().unwrap().keys().map(String::as_str).chain(others).collect());
 
     let all = commands(&mut in_memory(&[]).client());
