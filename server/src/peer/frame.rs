@@ -251,8 +251,13 @@ async fn read_payload(
 ) -> std::io::Result<Vec<u8>> {
     let mut head = [0; HEAD_BYTES + 4];
     let head_bytes = HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 };
-    stream.read_exact(&mut head[..head_bytes]).await?;
-    if sequence.has_heartbeats() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
+    let silence_limit = sequence.silence_limit;
+    let read_head = async {
+        stream.read_exact(&mut head[..head_bytes]).await?;
+        if sequence.has_heartbeats() { stream.read_u32_le().await.map(Some) } else { Ok(None) }
+    };
+    let head_checksum = unless_silent(silence_limit, read_head).await?;
+    if head_checksum.is_some_and(|checksum| checksum != crc32fast::hash(&head[..head_bytes])) {
         return Err(invalid("a frame header has a bad checksum: it was damaged"));
     }
     let [len, checksum, sent_ms] =
@@ -271,7 +276,11 @@ async fn read_payload(
     // Most arrive whole and need no timer.
     if len > 0 && payload.read_buf(&mut bytes).now_or_never().transpose()? != Some(len) {
         let time = SILENCE_TIMEOUT + Duration::from_secs((len / MIN_BYTES_PER_S) as u64);
-        timeout(time, payload.read_to_end(&mut bytes)).await.map_err(|_| {
+        let read_rest = async {
+            while bytes.len() < len && unless_silent(silence_limit, payload.read_buf(&mut bytes)).await? > 0 {}
+            std::io::Result::Ok(())
+        };
+        timeout(time, read_rest).await.map_err(|_| {
             invalid(format!("a frame of {len} bytes was still incomplete after {} s", time.as_secs()))
         })??;
     }
@@ -284,6 +293,17 @@ async fn read_payload(
         )));
     }
     Ok(bytes)
+}
+
+/// Fails a read that gets nothing for this long. Its timer starts only if it has to wait.
+async fn unless_silent<T>(
+    limit: Option<Duration>,
+    read: impl Future<Output = std::io::Result<T>>,
+) -> std::io::Result<T> {
+    match limit {
+        Some(limit) => timeout(limit, read).await.map_err(|_| std::io::ErrorKind::TimedOut)?,
+        None => read.await,
+    }
 }
 
 fn decode_error(why: postcard::Error) -> std::io::Error {

@@ -4,7 +4,7 @@
 //! This is not authentication: an attacker who can read and write the connection can still forge frames. Only TLS
 //! prevents that.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::Capabilities;
 
@@ -19,6 +19,8 @@ pub(crate) struct Sequence {
     has_heartbeats: bool,
     /// Measures transit times, if frames carry their send time.
     transit: Option<Transit>,
+    /// The time without a byte after which a read fails.
+    pub(crate) silence_limit: Option<Duration>,
 }
 
 impl Sequence {
@@ -26,7 +28,7 @@ impl Sequence {
     pub(crate) fn new(salt: u64, theirs: Capabilities) -> Self {
         let salt = theirs.has(Capabilities::NUMBERED_FRAMES).then_some(salt);
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
-        Self { salt, position: 0, has_heartbeats: theirs.has(Capabilities::WATCHED), transit }
+        Self { salt, position: 0, has_heartbeats: theirs.has(Capabilities::WATCHED), transit, silence_limit: None }
     }
 
     /// Creates the sequence for the handshake, which is not numbered.

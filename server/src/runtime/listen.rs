@@ -15,7 +15,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_io_timeout::TimeoutReader;
 
 use crate::net::tls::Duplex;
 use crate::node::Node;
@@ -216,8 +215,8 @@ async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -
     // Dropping the set ends the task with the connection.
     let mut tasks = JoinSet::new();
     tasks.spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await });
-    let mut stream = BufReader::with_capacity(64 * 1024, Box::pin(TimeoutReader::new(stream)));
-    stream.get_mut().as_mut().set_timeout_pinned(has_heartbeats.then_some(SILENCE_TIMEOUT));
+    let mut stream = BufReader::with_capacity(64 * 1024, stream);
+    sequence.silence_limit = has_heartbeats.then_some(SILENCE_TIMEOUT);
     let is_member = || node.view().members.nodes.contains_key(&from);
     let mut permit = (!is_member()).then(|| non_member_permit(node)).transpose()?;
     let deadline = Instant::now() + NON_MEMBER_TIMEOUT;
@@ -230,7 +229,7 @@ async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -
         };
         let is_quiet = matches!(frame, Received::Other(PeerFrame::Quiet));
         if credit.set_quiet(is_quiet) {
-            stream.get_mut().as_mut().set_timeout_pinned((has_heartbeats && !is_quiet).then_some(SILENCE_TIMEOUT));
+            sequence.silence_limit = (has_heartbeats && !is_quiet).then_some(SILENCE_TIMEOUT);
         }
         let is_split = node.peers.is_split_from(from);
         let now_ms = node.now_ms();

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use replica::{Answer, CellId, CellKind, KeyHash, Operation, PartitionId, Quorum, Read, Request};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::{Task, every};
+use super::Task;
 use crate::command::data::key_pages::{conflicts_operation, decode_page};
 use crate::keyspace::document;
 use crate::node::Node;
 use crate::node::conflicts::Count;
+use crate::os::ticks::aligned_interval;
 use crate::peer::PeerFrame;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -28,6 +29,7 @@ pub(super) async fn run(task: Task) {
 
 async fn count(task: &Task) {
     let node = &*task.node;
+    let mut ticks = aligned_interval(INTERVAL);
     loop {
         task.start_round();
         let began = Instant::now();
@@ -42,7 +44,7 @@ async fn count(task: &Task) {
         let factor = if node.conflicts.of(node.id) == before { REST_FACTOR } else { SHORT_REST_FACTOR };
         let rest_until = Instant::now() + (began.elapsed() * factor).min(MAX_REST);
         loop {
-            sleep(INTERVAL).await;
+            ticks.tick().await;
             // A client's listing may have found a partition free of conflicts meanwhile.
             let candidates = node.conflicts.candidates();
             if counts.extract_if(.., |partition, _| !candidates.contains(partition)).count() > 0 {
@@ -90,7 +92,7 @@ async fn has_devices(stored_name: Vec<u8>, partition: PartitionId, node: &Node) 
 }
 
 async fn report(node: &Node) {
-    let mut ticks = every(INTERVAL);
+    let mut ticks = aligned_interval(INTERVAL);
     let mut logged = 0;
     let mut next_warning = Instant::now();
     loop {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replica::{Answer, Operation, PartitionId, Request, View};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::acl::User;
 use crate::command::slot_moves::{Edit, Unmoved, change};
@@ -13,6 +13,7 @@ use crate::keyspace::slots::rules::{KeySet, ONLY_SLOT, Origin, Rules};
 use crate::node::Node;
 use crate::node::default_slot::DefaultMove;
 use crate::node::slot_moves::roster;
+use crate::os::ticks::next_multiple;
 use crate::resp::Reply;
 
 /// Settings and the releases of peers change without a signal, so the task also looks this often.
@@ -26,7 +27,7 @@ pub(super) async fn run(node: &Arc<Node>) {
     let mut unsettled_at = Instant::now();
     let mut last_failure = None;
     loop {
-        let _ = timeout(PERIOD, changes.changed()).await;
+        let _ = timeout_at(next_multiple(PERIOD, std::time::Instant::now()).into(), changes.changed()).await;
         let view = node.view();
         let Some(due) = node.next_default_move() else {
             unsettled_at = Instant::now();
