@@ -58,7 +58,7 @@ fn every_node_replies_as_a_single_one_with_one_barrier_for_a_pipeline_also_with_
     single.kill();
     for layout in [&[][..], &["--spread-keys"]] {
         let data = tempfile::tempdir().unwrap();
-        let flags = [&["--workers", "2"], layout].concat();
+        let flags = [&["--workers", "2", "--http", "127.0.0.1:0"], layout].concat();
         let [a, b, mut c] = three_nodes_with(data.path(), &flags);
         a.client().run_all(FILL);
         until_synced(&[&a, &b, &c]);
@@ -98,12 +98,13 @@ fn restricted_user_is_refused_and_the_coordinator_learns_of_reads_at_other_nodes
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes_with(data.path(), &["--maxmemory-policy", "allkeys-lru"]);
     let mut admin = nodes[0].client();
-    assert_eq!(admin.run_all("ACL SETUSER app on >secret ~mine:* +@all; MSET k0 a k1 a k2 a"), "OK; OK");
+    assert_eq!(admin.run("MSET k0 a k1 a k2 a"), "OK");
     admin.until("OBJECT IDLETIME k2", |idle| idle.parse().is_ok_and(|seconds: u64| seconds >= 3));
     for (index, node) in nodes.iter().enumerate() {
+        let mut client = node.client();
+        assert_eq!(client.run("ACL SETUSER app on >secret ~mine:* +@all"), "OK");
         let replies = crate::support::logged_in(node, "app").run_pipeline(&["GET mine:1", "MGET mine:1 k0"]);
         assert!(replies[0] == "(nil)" && replies[1].contains("NOPERM"), "{replies:?}");
-        let mut client = node.client();
         assert_eq!(client.run(&format!("GET k{index}")), "a");
         assert!(client.run(&format!("OBJECT IDLETIME k{index}")).parse::<u64>().unwrap() < 3);
     }

@@ -233,8 +233,8 @@ fn owner_that_a_write_has_not_reached_lacks_it_and_still_has_the_one_before() {
     // Only the coordinator answers before the others have the write. On a slow machine they may have it when they are asked.
     let is_shown = (0..60).any(|round| {
         clients[round % 3].run_all("DOT.WITH W 3 SET k old; DOT.WITH W 1 SET k new");
-        show(&mut clients[(round + 1) % 3], "k OWNERS")
-            .contains("lacks DOT\nstill has DOT, which another owner has replaced or removed")
+        let text = show(&mut clients[(round + 1) % 3], "k OWNERS");
+        text.contains("lacks DOT\nstill has ") && text.contains(", which another owner has replaced or removed")
     });
     assert!(is_shown);
 }

@@ -97,7 +97,8 @@ pub(crate) fn reads_any_copy(arguments: &Arguments<'_>, session: &Session) -> bo
     match command.group {
         // `LCS` computes on another thread, and `SORT_RO` may read keys that it does not name.
         "string" => command.name != "LCS",
-        "generic" => command.name != "SORT_RO",
+        // `DOT.COUNT` and its like describe the node that executes them.
+        "generic" => command.name != "SORT_RO" && !command.is_node_local(),
         "hash" | "list" | "set" | "sorted-set" | "bitmap" | "geo" | "hyperloglog" => true,
         "stream" if command.has(Flags::BLOCKING) => !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK")),
         "stream" => !command.has(Flags::NO_SCRIPT),
