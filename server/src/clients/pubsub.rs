@@ -17,6 +17,7 @@ const BACKLOG_BYTES: usize = 32 * 1024 * 1024;
 const BACKLOG_MESSAGES: usize = BACKLOG_BYTES / size_of::<Delivery>();
 
 /// The channel that shows this node's merges to people. With `:key` it has those of one key.
+/// Clients may publish to it, because programs of earlier releases may use the name.
 pub(crate) const LINES_CHANNEL: &[u8] = b"__merges__";
 
 /// A push message for a connection.

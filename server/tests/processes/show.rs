@@ -175,7 +175,7 @@ fn netsplit_shows_who_lacks_what_and_then_the_merges_to_those_who_may_read_them(
     let [mut of_doc, mut of_calm, mut of_both] =
         ["doc", "calm", "both"].map(|key| subscriber(b.client(), &format!("SUBSCRIBE __dot__:merges:{key}")));
     assert!(logged_in(&b, "app").run("DOT.SHOW secret OWNERS").starts_with("NOPERM"));
-    assert!(at_b.run("PUBLISH __merges__ forged").starts_with("ERR"));
+    assert!(at_b.run("PUBLISH __dot__:merges forged").starts_with("ERR"));
     at_b.run("DOT.FAULT HEAL");
 
     let mut seen: Vec<String> = (0..7).map(|_| next_payload(&mut lines)).collect();
@@ -237,4 +237,14 @@ fn owner_that_a_write_has_not_reached_lacks_it_and_still_has_the_one_before() {
         text.contains("lacks DOT\nstill has ") && text.contains(", which another owner has replaced or removed")
     });
     assert!(is_shown);
+}
+
+#[test]
+fn program_may_publish_to_a_channel_with_the_name_of_the_merges() {
+    let node = solo();
+    for channel in ["__merges__", "__merges__:k"] {
+        let mut listener = subscriber(node.client(), &format!("SUBSCRIBE {channel}"));
+        assert_eq!(node.client().run(&format!("PUBLISH {channel} hello")), "1");
+        assert_eq!(next_payload(&mut listener), "hello");
+    }
 }

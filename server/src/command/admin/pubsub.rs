@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::clients::pubsub::{LINES_CHANNEL, Topic};
+use crate::clients::pubsub::Topic;
 use crate::command::limits::{check_name, check_pattern};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
@@ -186,8 +186,7 @@ fn spublish(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 
 fn publish_to(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>, topic: Topic) -> Step {
     let (channel, payload) = (arguments.get(1), arguments.get(2));
-    let is_of_lines = matches!(channel.strip_prefix(LINES_CHANNEL), Some([] | [b':', ..]));
-    if channel.starts_with(merge_report::CHANNEL) || is_of_lines {
+    if channel.starts_with(merge_report::CHANNEL) {
         return Reply::error("ERR this channel is reserved for the nodes' merge reports: publish to another channel")
             .into();
     }
