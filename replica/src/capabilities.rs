@@ -127,8 +127,10 @@ impl Capabilities {
     /// Reports summaries of its clocks. Its application is told of the keys that other owners have read. The three bits before this
     /// one belong to the server's handshake.
     pub const CONFIRMATIONS: Self = Self(1 << 51);
+    /// Its application executes the consecutive commands of a connection as one call.
+    pub const BATCHES: Self = Self(1 << 52);
     /// All capabilities of this build.
-    pub const OURS: Self = Self(Self::DESCRIPTIONS.with_earlier().0 | Self::CONFIRMATIONS.0);
+    pub const OURS: Self = Self(Self::DESCRIPTIONS.with_earlier().0 | Self::CONFIRMATIONS.0 | Self::BATCHES.0);
     /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
     pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.

@@ -176,11 +176,17 @@ impl Client {
 
     /// Records the start of a command.
     pub fn begin(&self, command: &'static str, at: Instant) {
+        self.begin_many(1, command, at);
+    }
+
+    /// As [`Client::begin`], for several commands of which this is the last.
+    #[inline]
+    pub(crate) fn begin_many(&self, commands: usize, command: &'static str, at: Instant) {
         self.with(|state| {
             state.command = command;
             state.at = Some(at);
             state.sub = "";
-            state.commands += 1;
+            state.commands += commands as u64;
         });
     }
 

@@ -15,6 +15,7 @@
 //! | `transactions` | `MULTI`, `EXEC` and `WATCH` |
 //! | `procedures`, `feed_reader` | Executes calls on the coordinator; reads a change feed |
 //! | `map_reduce`, `slot_calls`, `snapshot_calls`, `feed_calls` | Jobs over all keys; the coordinator's part of a slot move, snapshot or feed |
+//! | `batches` | Consecutive commands of a connection, as one call |
 //! | `describe` | Describes keys and merges for people |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
@@ -29,6 +30,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod authorize;
+pub(crate) mod batches;
 pub(crate) mod conflict;
 pub(crate) mod data;
 pub(crate) mod describe;

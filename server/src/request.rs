@@ -1,6 +1,7 @@
 //! The vocabulary of a request: sessions, arguments, steps and calls.
 
 pub(crate) mod arguments;
+pub(crate) mod batch;
 pub mod call;
 pub(crate) mod direct;
 pub(crate) mod error;

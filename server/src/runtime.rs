@@ -1,5 +1,6 @@
 //! Worker threads and the sockets that they serve: clients and other nodes.
 
+pub(crate) mod batch;
 pub mod connection;
 pub(crate) mod dial;
 pub(crate) mod discover;

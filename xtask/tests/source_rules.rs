@@ -36,6 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "transactions",
             "feed_reader procedures",
             "feed_calls map_reduce slot_calls snapshot_calls",
+            "batches",
             "describe scripting",
             "data",
             "monitoring eviction one_state",

@@ -80,6 +80,19 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether an idempotent call also reads, so that its retry could show the writes of its first attempt.
+    #[doc(hidden)]
+    fn has_reads(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
+    /// Changes the retry of such a call, because its coordinator may have those writes.
+    #[doc(hidden)]
+    fn follow_own_writes(&self, call: &mut ByteString) {
+        let _ = call;
+    }
+
     /// Returns whether an idempotent write must not be retried all the same, because its key may be a lock.
     fn forbids_retry(&self, request: &crate::operation::Request) -> bool {
         let _ = request;

@@ -83,8 +83,14 @@ impl Admission {
     /// Admits a command. It is in flight until the [`Turn`] is dropped.
     #[must_use]
     pub fn enter(self: &Rc<Self>) -> Turn {
-        self.in_flight.set(self.in_flight.get() + 1);
-        Turn(Rc::clone(self), self.drains.get())
+        self.enter_many(1)
+    }
+
+    /// Admits commands that end together.
+    #[inline]
+    pub(crate) fn enter_many(self: &Rc<Self>, commands: usize) -> Turn {
+        self.in_flight.set(self.in_flight.get() + commands);
+        Turn { admission: Rc::clone(self), drains: self.drains.get(), commands: commands as u32 }
     }
 
     /// Makes [`Admission::is_drained`] refer to the commands that are in flight now.
@@ -114,15 +120,24 @@ impl Admission {
     }
 }
 
-/// The admission of one command, released on drop.
+/// The admission of a command or a batch, released on drop.
 #[derive(Debug)]
-pub struct Turn(Rc<Admission>, u32);
+pub struct Turn {
+    admission: Rc<Admission>,
+    /// The number of drains that had begun before it.
+    drains: u32,
+    commands: u32,
+}
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.0.in_flight.set(self.0.in_flight.get() - 1);
-        self.0.undrained.set(self.0.undrained.get() - usize::from(self.1 != self.0.drains.get()));
-        self.0.wake_next();
+        let admission = &self.admission;
+        let commands = self.commands as usize;
+        admission.in_flight.set(admission.in_flight.get() - commands);
+        if self.drains != admission.drains.get() {
+            admission.undrained.set(admission.undrained.get() - commands);
+        }
+        admission.wake_next();
     }
 }
 
@@ -130,7 +145,7 @@ impl Turn {
     /// Returns the admission control that issued this turn.
     #[must_use]
     pub fn crowd(&self) -> &Admission {
-        &self.0
+        &self.admission
     }
 }
 

@@ -20,14 +20,15 @@ use crate::command::execute::{execute_command, execute_resolved};
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, ONE_KEY};
-use crate::command::{events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
+use crate::command::{batches, events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::publish::publishing_on_commit;
 use crate::request::arguments::Arguments;
+use crate::request::batch::Header;
 use crate::request::call::{self, BorrowedCall, Call, Conditions};
-use crate::request::error::Refused;
+use crate::request::error::{Refused, as_execabort};
 use crate::request::values::within;
 use crate::resp::Reply;
 
@@ -66,7 +67,13 @@ impl std::fmt::Debug for Commands {
 impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
-        let mut reply = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
+        let mut reply = publishing_on_commit(&node, || match Header::decode(call) {
+            Some((header, text)) => {
+                let (database, _) = call::strip_envelopes(call);
+                within(Some(database), keys, |keys| batches::execute(header, text, keys, &node))
+            }
+            None => reply_to(call, keys, &node),
+        })?;
         reply.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
         events::notify(keys, &node);
         Ok(reply)
@@ -87,7 +94,18 @@ impl Procedures for Commands {
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
-        Call::decode_inner(call).is_some_and(|call| call.is_idempotent())
+        match Header::of(call) {
+            Some(batch) => batch.is_retryable,
+            None => Call::decode_inner(call).is_some_and(|call| call.is_idempotent()),
+        }
+    }
+
+    fn has_reads(&self, call: &[u8]) -> bool {
+        Header::of(call).is_some_and(|batch| batch.has_reads && batch.is_retryable)
+    }
+
+    fn follow_own_writes(&self, call: &mut ByteString) {
+        Header::mark_as_following_own_writes(call);
     }
 
     fn is_harmless_twice(&self, call: &[u8]) -> bool {
@@ -108,7 +126,10 @@ impl Procedures for Commands {
     }
 
     fn is_blind(&self, call: &[u8]) -> bool {
-        Call::decode_inner(call).is_some_and(|call| call.is_blind())
+        match Header::of(call) {
+            Some(batch) => batch.is_blind,
+            None => Call::decode_inner(call).is_some_and(|call| call.is_blind()),
+        }
     }
 
     fn may_become_job(&self, call: &[u8]) -> bool {
@@ -298,13 +319,6 @@ fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> 
         }
     }
     Ok(Reply::Integer((bucket.bits() == bits).into()))
-}
-
-/// Marks the error of a stopped script as that of its whole transaction, which is rolled back with it.
-fn as_execabort(failure: Failure) -> Failure {
-    let Failure::Application(ByteString(why)) = failure else { return failure };
-    let why = why.strip_prefix(b"ERR ").unwrap_or(&why);
-    Failure::Application([b"EXECABORT Transaction rolled back because of: ", why].concat().into())
 }
 
 fn store(

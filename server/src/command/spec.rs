@@ -245,6 +245,15 @@ impl Command {
         }
     }
 
+    /// Returns whether the command reads one stream for a group without blocking, which is one request.
+    pub(super) fn is_one_stream_read(&self, arguments: &Arguments<'_>) -> bool {
+        self.group == "stream"
+            && self.has(Flags::BLOCKING)
+            && self.has(Flags::WRITE)
+            && !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK"))
+            && self.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
+    }
+
     /// Returns whether the command concerns the client's own node rather than keys.
     pub(super) fn is_node_local(&self) -> bool {
         self.keys == NO_KEYS && !self.has(Flags::ANYWHERE.and(Flags::ALL_KEYS))

@@ -1,6 +1,6 @@
 //! Command failures, and the error replies that describe them.
 
-use replica::{Answer, Failure, StoreError};
+use replica::{Answer, ByteString, Failure, StoreError};
 
 use crate::node::Node;
 use crate::request::flow::Step;
@@ -134,6 +134,13 @@ pub(crate) fn partly_executed(refused: Reply) -> Reply {
         Reply::Error(why) => Reply::error(why.replace("nothing was changed", "the command was partly executed")),
         other => other,
     }
+}
+
+/// Marks the error of a stopped script as that of its whole transaction, which is rolled back with it.
+pub(crate) fn as_execabort(failure: Failure) -> Failure {
+    let Failure::Application(ByteString(why)) = failure else { return failure };
+    let why = why.strip_prefix(b"ERR ").unwrap_or(&why);
+    Failure::Application([b"EXECABORT Transaction rolled back because of: ", why].concat().into())
 }
 
 /// The start of the error for a cursor of `DOT.KEYS` from before a slot move.

@@ -145,6 +145,16 @@ impl Step {
         matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| predicate(&request.operation)))
     }
 
+    /// Returns whether the step may send a request that is not a write.
+    #[inline]
+    pub(crate) fn may_read(&self) -> bool {
+        match self {
+            Step::Reply(_) | Step::Replies(_) => false,
+            Step::Short(_, short) => !short.is_write(),
+            _ => !self.asks_only(|operation| matches!(operation, Operation::Write(_))),
+        }
+    }
+
     /// Continues with `next` once the step has its single reply.
     pub(crate) fn then(self, next: impl FnOnce(Reply, &Arc<Node>) -> Step + 'static) -> Self {
         match self {

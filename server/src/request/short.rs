@@ -92,7 +92,7 @@ impl Short {
     }
 }
 
-fn last_event(written: &Written) -> Option<Dot> {
+pub(crate) fn last_event(written: &Written) -> Option<Dot> {
     let (_, last) = written.own.context.stretches().last()?;
     Some(last)
 }

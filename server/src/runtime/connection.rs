@@ -6,7 +6,7 @@
 //! # The way of a `SET`
 //!
 //! 1. `Connection::run` reads the socket, and `run_commands` in `execute` scans the command. `delays` and `ordering` say
-//!    whether it may start.
+//!    whether it may start. In a cluster, `batching` sends it together with the commands behind it, if there are any.
 //! 2. `command::dispatch::begin` checks it and calls its handler, which calls `command::requests::write`.
 //! 3. On a single node, `request::direct` locks the key's core and writes, and the handler returns the reply. In a
 //!    cluster it returns a request: `InFlight::run` passes that to `worker::shorts`, which submits it to the core and
@@ -18,6 +18,7 @@
 //! passes the core's log to `storage::disk::writer`, which appends and syncs it. `worker::event_loop` reports that to the core.
 
 mod accept;
+mod batching;
 mod buffers;
 mod confirmation;
 mod delays;
@@ -41,6 +42,7 @@ use crate::node::drain::Stage;
 use crate::request::direct::Direct;
 use crate::request::session::{Continuation, Session};
 use crate::resp::{Access, Limits, Reply, Scan, Scanner};
+use crate::runtime::connection::batching::Batching;
 use crate::runtime::connection::buffers::MIN_READ_BYTES;
 use crate::runtime::connection::confirmation::Confirming;
 use crate::runtime::connection::delays::MoveTimeout;
@@ -73,6 +75,7 @@ struct Connection {
     outbox: Rc<Outbox>,
     direct: Rc<Direct>,
     confirming: Option<Confirming>,
+    batching: Batching,
     held_replies: HeldReplies,
     input: Vec<u8>,
     /// The current read size.
@@ -121,6 +124,7 @@ impl Connection {
             outbox,
             direct,
             confirming: None,
+            batching: Batching::default(),
             held_replies: HeldReplies::default(),
             input: Vec::new(),
             read_bytes: MIN_READ_BYTES,
@@ -164,6 +168,7 @@ impl Connection {
                 self.wait_for_flush().await;
             }
 
+            self.take_rest_of_batch();
             // Nothing is awaited between these checks and `take`, so only later events count as new.
             if (self.is_draining || self.is_at_eof) && self.is_done() {
                 self.is_closing = true;
@@ -242,7 +247,8 @@ impl Connection {
     /// Returns whether another command may start.
     #[inline]
     fn can_start(&self) -> bool {
-        let has_room = self.outbox.has_room() && self.worker.crowd().has_room(self.outbox.in_flight());
+        let in_flight = self.outbox.in_flight().max(self.batching.in_flight.commands.get());
+        let has_room = self.outbox.has_room() && self.worker.crowd().has_room(in_flight);
         has_room && !self.is_closing && self.unfinished.is_none() && self.confirming.is_none()
     }
 

@@ -62,6 +62,8 @@ pub struct Outbox {
     is_running_deferred: Cell<bool>,
     /// A command in flight may have a message left to publish.
     pub(super) has_publication: Cell<bool>,
+    /// A command in flight may have sent a read.
+    pub(super) has_reads: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
     pub(super) closes_on_no_quorum: Cell<bool>,
@@ -133,13 +135,22 @@ impl Outbox {
 
     /// Stores a command's replies. Those at the head of the queue become ready to write.
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
-        if self.closes_on_no_quorum.get() && replies.iter().any(lacks_quorum) {
-            self.cut_slot.set(Some(self.cut_slot.get().map_or(slot.0, |cut| cut.min(slot.0))));
-            // Their turn will never come.
-            self.deferred.borrow_mut().retain(|earlier| earlier.slot.0 < slot.0);
-            return self.wake();
+        if !self.cuts_at(slot, replies) {
+            self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
         }
-        self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
+    }
+
+    /// Closes the connection at a slot if `close-on-noquorum` applies to its replies. Returns whether it did.
+    #[inline]
+    pub(super) fn cuts_at(&self, slot: SlotId, replies: &[Reply]) -> bool {
+        if !self.closes_on_no_quorum.get() || !replies.iter().any(lacks_quorum) {
+            return false;
+        }
+        self.cut_slot.set(Some(self.cut_slot.get().map_or(slot.0, |cut| cut.min(slot.0))));
+        // Their turn will never come.
+        self.deferred.borrow_mut().retain(|earlier| earlier.slot.0 < slot.0);
+        self.wake();
+        true
     }
 
     /// As [`Outbox::fill`], with a function that appends the encoded replies.
@@ -169,6 +180,7 @@ impl Outbox {
         if slots.is_empty() {
             self.claimed_partitions.borrow_mut().clear();
             self.has_publication.set(false);
+            self.has_reads.set(false);
         }
         drop((slots, ready));
         self.wake();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use replica::{Answer, ByteString, CellKind, Failure, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::line::{probes_of_lines, wait_for_turn};
+pub(crate) use self::line::{meets_line, probes_of_lines, wait_for_turn};
 use crate::acl::User;
 use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;

@@ -45,7 +45,7 @@ pub(crate) fn order_of(arguments: &Arguments<'_>, session: &Session, node: &Node
         Order::Queued
     } else if command.keys == KeySpec::Scripted {
         Order::Script
-    } else if !command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) || is_one_stream_read(command, arguments) {
+    } else if !command.has(Flags::IN_TURN.and(Flags::PUBLISHES)) || command.is_one_stream_read(arguments) {
         Order::ByPartition
     } else if node.is_standalone() {
         Order::Alone
@@ -159,15 +159,6 @@ pub(crate) fn may_take_more_rounds(
         let is_algebra = matches!(command.group, "set" | "sorted-set") && has_several_keys(command);
         is_algebra && !command.name.ends_with("UNION") && !is_in_one_slot()
     }
-}
-
-/// Returns whether a command reads one stream without blocking, which is one request.
-fn is_one_stream_read(command: &Command, arguments: &Arguments<'_>) -> bool {
-    command.group == "stream"
-        && command.has(Flags::BLOCKING)
-        && command.has(Flags::WRITE)
-        && !(1..arguments.len()).any(|at| arguments.is(at, "BLOCK"))
-        && command.keys_in(arguments).is_ok_and(|keys| keys.len() == 1)
 }
 
 /// Returns the order of `EXEC`. If each command stays in one slot, even a split transaction takes a single round.

@@ -2,10 +2,11 @@
 
 use replica::{ByteString, Operation, Write};
 
-use crate::command::spec::KeySpec;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::request::arguments::Arguments;
+use crate::command::spec::{Command, KeySpec};
+use crate::request::arguments::{Arguments, parse_float};
+use crate::request::batch::Header;
 use crate::request::call::{self, Call};
 
 impl Call {
@@ -93,6 +94,7 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
     let Operation::Write(write) = operation else { return false };
     match write {
         Write::Call(call) => match Call::decode_inner(&call.0) {
+            None => Header::of(&call.0).is_some_and(|batch| batch.adds_data),
             Some(Call::Command(words)) => any_adds_data(&[words]),
             Some(Call::Transaction { commands, .. }) => any_adds_data(&commands),
             Some(Call::Requests(_, operations)) => operations.iter().any(|it| {
@@ -140,9 +142,20 @@ const CONDITIONS: [&str; 12] =
 
 /// Whether the command has this flag, and none of the options that make it conditional.
 fn is_plain(words: &[ByteString], flag: Flags) -> bool {
-    let is_condition = |word: &ByteString| CONDITIONS.iter().any(|it| word.0.eq_ignore_ascii_case(it.as_bytes()));
-    words.first().and_then(|name| find(&name.0)).is_some_and(|command| command.has(flag))
-        && !words.iter().skip(2).any(is_condition)
+    let arguments = Arguments::kept(words);
+    find(arguments.get(0)).is_some_and(|command| command.has(flag) && !has_condition(command, &arguments))
+}
+
+/// Returns whether an idempotent write, a blind write or a new TTL has an option that makes it conditional.
+#[inline]
+pub(crate) fn has_condition(command: &Command, arguments: &Arguments<'_>) -> bool {
+    let is_condition = |word: &[u8]| CONDITIONS.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+    match command.name {
+        "SET" => arguments.skip(3).any(is_condition),
+        "ZADD" => arguments.skip(2).take_while(|word| parse_float(word).is_none()).any(is_condition),
+        "XADD" => arguments.skip(2).any(is_condition),
+        _ => command.has(Flags::SETS_TTL) && arguments.skip(3).any(is_condition),
+    }
 }
 
 #[cfg(test)]
@@ -164,6 +177,20 @@ mod tests {
         assert!(together(&["SET k v", "EXPIRE k 9", "SADD s m"]));
         assert!(!together(&["EXPIRE k 9", "SET k v"]) && !together(&["SET k v", "EXPIRE j 9"]));
         assert!(!together(&["SET k v", "GET k"]));
+    }
+
+    #[test]
+    fn every_condition_in_the_syntax_of_a_plain_write_is_found_and_no_value_is_taken_for_one() {
+        let flags = Flags::IDEMPOTENT.and(Flags::BLIND_WRITE).and(Flags::SETS_TTL);
+        for command in crate::command::spec::registry::all().filter(|command| command.has(flags)) {
+            let has_option = command.syntax.split([' ', '[', ']', '|']).any(|word| CONDITIONS.contains(&word));
+            let operand = if matches!(command.name, "ZADD" | "XADD") { "CH" } else { "9" };
+            let words = [command.name, "k", operand, "NX"].map(ByteString::from);
+            assert_eq!(has_condition(command, &Arguments::kept(&words)), has_option, "{}", command.name);
+        }
+        for text in ["SET k get", "ZADD z 1 nx", "HSET h nx gt"] {
+            assert!(Call::Command(text.split(' ').map(ByteString::from).collect()).is_idempotent(), "{text}");
+        }
     }
 
     #[test]

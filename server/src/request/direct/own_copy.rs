@@ -146,6 +146,15 @@ impl Direct {
         awaited
     }
 
+    /// Returns whether the commands that have arrived have a confirmation of this partition.
+    pub(crate) fn is_confirmed(&self, partition: PartitionId) -> bool {
+        let owner = worker_of(partition, self.worker.node.workers());
+        let confirmations = self.own_copy.confirmations.borrow();
+        let Some((_, confirmation)) = confirmations.iter().find(|(of, _)| *of == owner) else { return false };
+        let now = self.worker.clock.now_at(Instant::now());
+        self.lock_for_read(owner).is_some_and(|shard| shard.core.is_confirmed(confirmation, partition, now))
+    }
+
     /// Locks a worker's shard, unless it has stopped or is busy. This worker has its own partitions to serve, so it waits only
     /// briefly, and only once for each long command.
     #[inline]

@@ -43,6 +43,7 @@ pub(super) async fn read(
 impl Connection {
     /// Adapts the read size to the client's traffic.
     pub(super) fn adapt_read_size(&mut self, bytes: usize, room: usize) {
+        self.batching.has_more_input = bytes == room;
         if bytes == room {
             self.read_bytes = (self.read_bytes * 4).min(MAX_READ_BYTES);
         } else if bytes < self.read_bytes / 8 {
@@ -54,6 +55,7 @@ impl Connection {
     /// Drops the executed input, and makes room for the next read.
     pub(super) fn prepare_input(&mut self) {
         self.input.drain(..self.consumed);
+        self.batching.buffer_position += self.consumed as u64;
         self.consumed = 0;
         if self.input.is_empty() && self.input.capacity() > 2 * MAX_READ_BYTES {
             // Free a large buffer.

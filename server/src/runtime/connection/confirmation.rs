@@ -107,7 +107,21 @@ impl Connection {
         if only_partition.is_none() && !keys.is_empty() && expected_keys < MIN_KEYS_PER_WORKER * self.node.workers() {
             return None;
         }
+        self.begin_round(only_partition)
+    }
 
+    /// Asks for the confirmation of a batch's partition while no command is in flight. Returns whether one is awaited.
+    pub(super) fn confirm_partition(&mut self, partition: PartitionId) -> bool {
+        let own_copy = &self.direct.own_copy;
+        if !own_copy.should_ask(true) {
+            return false;
+        }
+        own_copy.begin(true);
+        self.confirming = self.begin_round(Some(partition));
+        self.confirming.is_some()
+    }
+
+    fn begin_round(&self, only_partition: Option<PartitionId>) -> Option<Confirming> {
         let asked_at = Instant::now();
         let awaited = self.direct.confirm(only_partition, default_read_quorum(&self.node), asked_at);
         if awaited.is_empty() { None } else { Some(Confirming { awaited, asked_at, deadline: None }) }
@@ -126,6 +140,9 @@ impl Connection {
     #[inline]
     pub(super) fn note_requests(&self, step: &Step) {
         let own_copy = &self.direct.own_copy;
+        if step.may_read() {
+            self.outbox.has_reads.set(true);
+        }
         match step {
             Step::Reply(_) | Step::Replies(_) => {}
             Step::Short(request, _) => own_copy.note_request(request.partition),

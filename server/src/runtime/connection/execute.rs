@@ -14,9 +14,10 @@ use crate::request::flow::Step;
 use crate::request::session::{Pipelining, Session};
 use crate::request::short::Short;
 use crate::resp::{Reply, Scan};
+use crate::runtime::connection::batching::Batched;
 use crate::runtime::connection::flush::ReadyReply;
 use crate::runtime::connection::{Connection, Unfinished, access_of};
-use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
+use crate::runtime::worker::in_flight::{Ended, InFlight, is_large, slow_log_text};
 use crate::telemetry::latency::Family;
 
 /// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
@@ -38,14 +39,24 @@ impl Connection {
         let ends_at = began + TURN_TIME;
         let late_from = self.arrived_at.map(|arrived_at| arrived_at + MIN_DEDUCTED_WAIT);
         while self.session.now < ends_at && self.can_start() {
+            self.take_rest_of_batch();
             match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
-                    if self.must_delay(len) || self.must_wait_for_earlier(len) || self.must_confirm(len) {
-                        break;
-                    }
                     // An earlier command of the pipeline may have changed the setting.
                     self.outbox.closes_on_no_quorum.set(self.node.config.close_on_noquorum.get() > 0);
+                    if self.refuse_failed(len) {
+                        continue;
+                    }
+                    if self.must_delay(len) || self.must_wait_for_earlier(len) {
+                        break;
+                    }
+                    if self.try_batch(len) == Batched::Yes {
+                        continue;
+                    }
+                    if self.must_confirm(len) {
+                        break;
+                    }
                     self.execute(len, late_from);
                     self.consumed += len;
                 }
@@ -214,24 +225,4 @@ impl Connection {
             publication: None,
         }
     }
-}
-
-/// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
-#[inline]
-fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
-    let name = arguments.get(0);
-    let first = arguments.get(1);
-    let mut text = [b' '; 48];
-    let mut len = name.len().min(16);
-    text[..len].copy_from_slice(&name[..len]);
-    let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
-    if arguments.len() > 1 && !is_secret {
-        let shown = &first[..first.len().min(31)];
-        text[len + 1..][..shown.len()].copy_from_slice(shown);
-        len += 1 + shown.len();
-        if shown.len() < first.len() {
-            text[len - 2..len].copy_from_slice(b"..");
-        }
-    }
-    SmallVec::from_buf_and_len(text, len)
 }

@@ -11,6 +11,7 @@ use crate::clients::admission::Turn;
 use crate::command::rounds::{self, Caller};
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
 use crate::request::flow::{LARGE_CELLS, Step, Wait};
 use crate::request::session::Publish;
 use crate::request::session_clock::Seen;
@@ -226,6 +227,12 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
+    /// Returns whether a command that takes this long enters the slow log.
+    #[inline]
+    pub(crate) fn is_slow(took: Duration, node: &Node) -> bool {
+        node.config.slow_micros.get() <= took.as_micros() as u64
+    }
+
     /// Records how long the command took, and whether it failed. `what` gives its text for the slow log.
     #[inline]
     pub(crate) fn record(
@@ -237,7 +244,7 @@ impl Ended {
     ) {
         let Self { family, stats_index, took } = self;
         node.latencies.note(family, took);
-        if node.config.slow_micros.get() <= took.as_micros() as u64 {
+        if Self::is_slow(took, node) {
             let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
             let max_len = node.config.slowlog_max_len.get() as usize;
             node.slow_log.note_within(max_len, took, &words, &client.address, client.name());
@@ -247,4 +254,24 @@ impl Ended {
         }
         node.stats.calls.record(stats_index, took, matches!(replies, [Reply::Error(_)]));
     }
+}
+
+/// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
+#[inline]
+pub(crate) fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
+    let name = arguments.get(0);
+    let first = arguments.get(1);
+    let mut text = [b' '; 48];
+    let mut len = name.len().min(16);
+    text[..len].copy_from_slice(&name[..len]);
+    let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
+    if arguments.len() > 1 && !is_secret {
+        let shown = &first[..first.len().min(31)];
+        text[len + 1..][..shown.len()].copy_from_slice(shown);
+        len += 1 + shown.len();
+        if shown.len() < first.len() {
+            text[len - 2..len].copy_from_slice(b"..");
+        }
+    }
+    SmallVec::from_buf_and_len(text, len)
 }

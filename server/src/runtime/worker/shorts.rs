@@ -1,4 +1,4 @@
-//! The short route: the commands of a cluster that are [one request](Short). They wait in a slab, and their ids say where.
+//! The short route: the commands of a cluster that are [one request](Short), and its batches. They wait in a slab, and their ids say where.
 //!
 //! Those for another worker's partitions go there in one message per connection and turn, and their results come back in one
 //! per turn.
@@ -15,17 +15,22 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::request::call::names_of;
-use crate::request::short::Short;
-use crate::resp::Reply;
+use crate::request::short::{Short, last_event};
+use crate::runtime::batch::SentBatch;
 use crate::runtime::worker::ids::{short_id, waiting_worker};
 use crate::runtime::worker::in_flight::InFlight;
 use crate::runtime::worker::{Deferred, Worker, WorkerRef};
 
-/// A command that waits for the result of its request.
-struct Waiting {
-    in_flight: InFlight,
-    short: Short,
-    partition: PartitionId,
+/// What waits for the result of a request.
+enum Waiting {
+    Command { in_flight: InFlight, short: Short, partition: PartitionId },
+    Batch(Box<SentBatch>),
+}
+
+/// The result of a request.
+enum Outcome {
+    Brief(Brief),
+    Answer(Answer),
 }
 
 /// The next messages for another worker.
@@ -64,17 +69,24 @@ impl Shorts {
         self.slab.len() as u32 - 1
     }
 
-    /// Ends a command of this worker.
+    /// Ends a command or a batch of this worker.
     #[inline]
-    fn end(&mut self, id: RequestId, node: &Arc<Node>, now: Instant, reply: impl FnOnce(Short, PartitionId) -> Reply) {
+    fn end(&mut self, id: RequestId, outcome: Outcome, node: &Arc<Node>, now: Instant) {
         let index = id.0 as u32;
-        let Waiting { in_flight, short, partition } =
-            self.slab[index as usize].take().expect("each request is answered once");
+        let waiting = self.slab[index as usize].take().expect("each request is answered once");
         self.free_indexes.push(index);
+        let (in_flight, short, partition) = match waiting {
+            Waiting::Command { in_flight, short, partition } => (in_flight, short, partition),
+            Waiting::Batch(batch) => return end_batch(*batch, outcome, node, now),
+        };
         // A write cannot be taken back, so its reply is sent whatever its size.
         let budget = if short.is_write() { Budget::after_write(node) } else { Budget::of(node) };
         in_flight.turn.crowd().note(now.saturating_duration_since(in_flight.at));
-        in_flight.reply(reply(short, partition), budget, node, now);
+        let reply = match outcome {
+            Outcome::Brief(brief) => short.reply_to_brief(partition, brief, node),
+            Outcome::Answer(answer) => short.reply_to_answer(partition, answer, node),
+        };
+        in_flight.reply(reply, budget, node, now);
     }
 
     /// Sends what is for other workers.
@@ -91,6 +103,15 @@ impl Shorts {
                 node.send_to_worker(worker, ToWorker::Briefs(std::mem::take(briefs)));
             }
         }
+    }
+}
+
+fn end_batch(batch: SentBatch, outcome: Outcome, node: &Node, now: Instant) {
+    match outcome {
+        Outcome::Brief(brief) => batch.end(brief.bytes.as_deref().unwrap_or_default(), brief.last_event, node, now),
+        Outcome::Answer(Answer::Written(written)) => batch.end(&written.said.0, last_event(&written), node, now),
+        Outcome::Answer(Answer::Failed(failure)) => batch.fail(&failure, node, now),
+        Outcome::Answer(_) => batch.end(&[], None, node, now),
     }
 }
 
@@ -132,7 +153,7 @@ impl Worker {
                 shorts.unsent[worker].briefs.push((id, brief));
                 shorts.has_unsent = true;
             } else {
-                shorts.end(id, node, now, |short, partition| short.reply_to_brief(partition, brief, node));
+                shorts.end(id, Outcome::Brief(brief), node, now);
             }
         }
         // The empty list goes back, to keep its allocation.
@@ -142,7 +163,7 @@ impl Worker {
     /// Ends a short command of this worker that has got a whole answer.
     pub(super) fn answer_short(&mut self, id: RequestId, answer: Answer) {
         let Self { shorts, node, .. } = self;
-        shorts.end(id, node, Instant::now(), |short, partition| short.reply_to_answer(partition, answer, node));
+        shorts.end(id, Outcome::Answer(answer), node, Instant::now());
     }
 }
 
@@ -150,13 +171,27 @@ impl WorkerRef {
     /// Starts a command. Its reply goes to its slot in the outbox.
     #[inline]
     pub(super) fn submit_short(&self, request: Box<Request>, short: Short, in_flight: InFlight) {
-        let worker = &mut *self.0.borrow_mut();
+        let client = in_flight.client.id;
         let at = in_flight.now;
+        let partition = request.partition;
+        self.submit_for(Waiting::Command { in_flight, short, partition }, request, client, at);
+    }
+
+    /// Starts a batch.
+    pub(crate) fn submit_batch(&self, request: Box<Request>, batch: Box<SentBatch>) {
+        let client = batch.client.id;
+        let at = batch.at;
+        self.submit_for(Waiting::Batch(batch), request, client, at);
+    }
+
+    #[inline]
+    fn submit_for(&self, waiting: Waiting, request: Box<Request>, client: u64, at: Instant) {
+        let worker = &mut *self.0.borrow_mut();
         let partition = request.partition;
         // The command stays with its connection's worker. Only the request travels, and its id leads back here.
         let index = worker.shorts.take_index();
-        let id = short_id(in_flight.client.id, worker.index, index, &request);
-        worker.shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
+        let id = short_id(client, worker.index, index, &request);
+        worker.shorts.slab[index as usize] = Some(waiting);
 
         let owner = worker_of(partition, worker.node.workers());
         if owner == worker.index {

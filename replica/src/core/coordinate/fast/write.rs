@@ -190,8 +190,8 @@ impl Core {
         let partition = request.partition;
         let ticket = self.new_ticket();
         let deadline_ms = self.set_forwarded_timeout(turn, &mut request);
-        self.record_sent(caller.origin(), ticket, &request);
         let coordinator = plan.owners.member(plan.owners.coordinator());
+        self.record_sent(caller.origin(), ticket, self.bundles.node(coordinator), &request);
         self.bundles.add(coordinator, partition, |bundle, delta| {
             bundle.add_write(ticket, &request, &mut delta.actors);
         });

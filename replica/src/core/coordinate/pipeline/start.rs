@@ -8,7 +8,7 @@ use crate::core::{Core, Origin, TICK_MS, TurnState};
 use crate::id::NodeId;
 use crate::layout::View;
 use crate::message::Ticket;
-use crate::operation::{Failure, Operation, Request};
+use crate::operation::{Failure, Operation, Request, Write};
 
 /// The next step of a request.
 enum Decision {
@@ -272,6 +272,11 @@ impl Core {
                 self.execute_read(turn, Task { timeout_ms, ..task }, caller, request, &barrier)
             }
             Decision::Execute(task) => {
+                if let Operation::Write(Write::Call(call)) = &mut request.operation
+                    && self.could_see_later_write(origin, task.partition)
+                {
+                    self.procedures.follow_own_writes(call);
+                }
                 if let Some(request) = self.try_fast(turn, caller, request) {
                     self.execute(turn, Task { timeout_ms, ..task }, *request);
                 }

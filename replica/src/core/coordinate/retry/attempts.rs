@@ -50,9 +50,16 @@ impl Attempts {
         for action in actions {
             if let Action::Answer(id, answer) = action
                 && let Some((history, _)) = self.histories.remove(&Origin::Client(*id))
-                && let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
+                && let Answer::Failed(failure) = answer
+                && let Some(first) = history.abandoned.first()
             {
-                *may_take_effect |= !history.abandoned.is_empty();
+                if let Failure::NoQuorum { may_take_effect, .. } = failure {
+                    *may_take_effect = true;
+                } else if history.must_not_see.is_some() {
+                    // After any other failure its caller would repeat the reads, which could then see the first attempt.
+                    let silent = vec![first.receiver];
+                    *failure = Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: true };
+                }
             }
         }
     }
@@ -119,7 +126,7 @@ impl Core {
         !cancelled.is_empty() && self.attempt_of(origin).is_some_and(|attempt| cancelled.contains_key(&attempt))
     }
 
-    /// Returns whether the retry of a read could see a later write of its connection in this copy.
+    /// Returns whether the retry of a read, or of a call that reads, could see a later write of its connection in this copy.
     #[inline]
     pub(in crate::core::coordinate) fn could_see_later_write(&self, origin: Origin, partition: PartitionId) -> bool {
         let Some(first) = self.attempts.history(origin).and_then(|history| history.must_not_see) else { return false };

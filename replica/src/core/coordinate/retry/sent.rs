@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use crate::core::coordinate::Awaited;
 use crate::core::coordinate::pipeline::{Source, only_key_of};
 use crate::core::{Core, Origin};
-use crate::id::{PARTITIONS, PartitionId};
+use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
-use crate::operation::Request;
+use crate::operation::{Operation, Request, Write};
 
 #[derive(Debug)]
 struct SentWrite {
@@ -17,6 +17,8 @@ struct SentWrite {
     key_hash: Option<u64>,
     /// Whether a later write of its connection to the same key has a result. A retry would undo that one.
     is_overtaken: bool,
+    /// For a call that also reads: the first event that it can be.
+    first_event: Option<Dot>,
 }
 
 /// A write that has failed stays until the next tick.
@@ -39,10 +41,17 @@ impl Core {
     }
 
     #[inline]
-    pub(in crate::core::coordinate) fn record_sent(&mut self, origin: Origin, ticket: Ticket, write: &Request) {
+    pub(in crate::core::coordinate) fn record_sent(
+        &mut self,
+        origin: Origin,
+        ticket: Ticket,
+        to: NodeId,
+        write: &Request,
+    ) {
         let source = self.pipelines.source_of(origin);
         let key_hash = only_key_of(write, self.procedures.as_ref());
-        let sent = SentWrite { ticket, source, key_hash, is_overtaken: false };
+        let first_event = if self.has_reads(write) { self.next_event_of(to, write.partition) } else { None };
+        let sent = SentWrite { ticket, source, key_hash, is_overtaken: false, first_event };
         self.sent_writes.by_partition[usize::from(write.partition.number())].push_back(sent);
         self.sent_writes.may_have_any = true;
     }
@@ -59,6 +68,18 @@ impl Core {
         for earlier in sent.range_mut(..index).filter(|earlier| earlier.source == executed.source) {
             earlier.is_overtaken |= earlier.key_hash.zip(executed.key_hash).is_none_or(|(one, other)| one == other);
         }
+    }
+
+    /// Returns whether a write is a call that [also reads](crate::Procedures::has_reads).
+    #[inline]
+    pub(super) fn has_reads(&self, write: &Request) -> bool {
+        matches!(&write.operation, Operation::Write(Write::Call(call)) if self.procedures.has_reads(&call.0))
+    }
+
+    /// Returns the first event that such a call can have made.
+    pub(super) fn first_event_of(&self, partition: PartitionId, ticket: Ticket) -> Option<Dot> {
+        let sent = self.sent_writes(partition);
+        sent[sent.binary_search_by_key(&ticket, |write| write.ticket).ok()?].first_event
     }
 
     pub(super) fn is_write_overtaken(&self, partition: PartitionId, ticket: Ticket) -> bool {

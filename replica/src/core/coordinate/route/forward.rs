@@ -87,7 +87,7 @@ impl Core {
             placement_digest,
         };
         if !is_read {
-            self.record_sent(origin, ticket, &request);
+            self.record_sent(origin, ticket, to, &request);
         }
         let clock = if is_detour { None } else { self.clock_for_read(&request) };
         let reservation = self.reserve_for_result(turn, &request);

@@ -27,7 +27,7 @@ pub(crate) fn probes_of_lines(arguments: &Arguments<'_>, session: &Session, node
     let mut keys = Vec::new();
     let mut add = |arguments: &Arguments<'_>, exempt: Flags| {
         let Ok(command) = resolve(arguments) else { return };
-        if matches!(command.group, "list" | "sorted-set" | "generic") && !command.has(exempt) {
+        if sees_elements(command) && !command.has(exempt) {
             let named = command.keys_in(arguments).unwrap_or_default().into_iter();
             keys.extend(named.filter(|key| node.has_line(&session.database.stored(key))).map(<[u8]>::to_vec));
         }
@@ -43,6 +43,17 @@ pub(crate) fn probes_of_lines(arguments: &Arguments<'_>, session: &Session, node
     }
     keys.dedup();
     keys.iter().map(|key| request(session, node, key, Operation::Read(Read::Summary))).collect()
+}
+
+fn sees_elements(command: &Command) -> bool {
+    matches!(command.group, "list" | "sorted-set" | "generic")
+}
+
+/// Returns whether a command on these keys that does not block would have any [probes](probes_of_lines).
+pub(crate) fn meets_line(command: &Command, keys: &[&[u8]], session: &Session, node: &Node) -> bool {
+    sees_elements(command)
+        && !command.has(Flags::BLIND_WRITE)
+        && keys.iter().any(|key| node.has_line(&session.database.stored(key)))
 }
 
 /// Waits until each key is empty, or the clients that are blocked on it now have left. Returns whether the first is empty.

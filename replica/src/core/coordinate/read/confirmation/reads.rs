@@ -54,6 +54,13 @@ fn declined_for(failure: Failure) -> Declined {
 }
 
 impl Core {
+    /// Returns whether a confirmation covers a partition. Its coordinator then has all that this node has confirmed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_confirmed(&self, confirmation: &Confirmation, partition: PartitionId, now: Now) -> bool {
+        confirmation.epoch == self.confirmations.epoch && confirmation.wall_ms(&self.bundles, partition, now).is_some()
+    }
+
     /// Returns whether this node coordinates a partition, and has executed all requests on it that it was given by the connection
     /// of this id. Its copy then has their writes, and all that they have shown.
     #[doc(hidden)]

@@ -1,0 +1,164 @@
+//! Executes a batch on its coordinator, and encodes the replies for the client.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use replica::{Failure, Keys};
+
+use crate::command::batches::overtaken_commands;
+use crate::command::execute::execute_resolved;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::resolve;
+use crate::command::spec::{Command, KeySpec};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::batch::{Executed, Header, stopped_at};
+use crate::request::error::as_execabort;
+use crate::resp::{Reply, Scan, Scanner};
+
+/// A batch that runs alone ends once its replies have this size, or its scripts have taken this long.
+const MAX_REPLY_BYTES: usize = 256 * 1024;
+const MAX_SCRIPT_TIME: Duration = Duration::from_millis(20);
+
+/// The first capacity for the replies.
+const USUAL_REPLY_BYTES: usize = 512;
+
+const OVERTAKEN_READ: &str =
+    "NOQUORUM the coordinator has failed, and may have executed a later write to this key; nothing was changed";
+
+/// Executes the commands of a batch, and returns its encoded result.
+///
+/// # Errors
+/// The whole batch must be rolled back.
+pub(in crate::command) fn execute(
+    header: Header,
+    mut text: &[u8],
+    keys: &mut Keys<'_, '_>,
+    node: &Arc<Node>,
+) -> Result<Vec<u8>, Failure> {
+    let mut run = Run::new(header, text, node);
+    let mut scanner = Scanner::default();
+    while !text.is_empty() && !run.ends_early() {
+        let Ok(Scan::Command { len }) = scanner.scan(text) else { return Err(Failure::NotUnderstood) };
+        run.execute_next(&Arguments::new(&scanner, text), keys)?;
+        text = &text[len..];
+    }
+    if run.transaction.is_some() {
+        return Err(Failure::NotUnderstood);
+    }
+    let executed = Executed { commands: run.commands, errors: run.errors, replies: &run.replies };
+    let result = Vec::with_capacity(size_of::<Executed<'_>>() + executed.replies.len());
+    postcard::to_extend(&executed, result).map_err(|_| Failure::NotUnderstood)
+}
+
+/// A batch while it executes.
+struct Run<'n> {
+    header: Header,
+    node: &'n Arc<Node>,
+    /// For each command, whether this copy may have a later write of the batch to its keys. Empty in a first attempt.
+    is_overtaken: Vec<bool>,
+    /// The number of commands that have their replies.
+    commands: usize,
+    errors: Vec<(usize, String)>,
+    replies: Vec<u8>,
+    /// The replies for `EXEC`, since `MULTI`.
+    transaction: Option<Vec<Reply>>,
+    script_time: Duration,
+}
+
+impl<'n> Run<'n> {
+    fn new(header: Header, text: &[u8], node: &'n Arc<Node>) -> Self {
+        Self {
+            header,
+            node,
+            is_overtaken: if header.follows_own_writes { overtaken_commands(text) } else { Vec::new() },
+            commands: 0,
+            errors: Vec::new(),
+            replies: Vec::with_capacity(USUAL_REPLY_BYTES),
+            transaction: None,
+            script_time: Duration::ZERO,
+        }
+    }
+
+    fn ends_early(&self) -> bool {
+        let is_long = self.replies.len() > MAX_REPLY_BYTES || self.script_time > MAX_SCRIPT_TIME;
+        is_long && self.header.runs_alone && self.transaction.is_none()
+    }
+
+    fn execute_next(&mut self, arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        let command = resolve(arguments).map_err(|_| Failure::NotUnderstood)?;
+        let reply = match command.name {
+            "MULTI" => {
+                self.transaction = Some(Vec::new());
+                Reply::ok()
+            }
+            "EXEC" => Reply::Array(self.transaction.take().ok_or(Failure::NotUnderstood)?),
+            _ => {
+                let reply = self.execute_on_keys(command, arguments, keys)?;
+                match &mut self.transaction {
+                    Some(replies) => {
+                        replies.push(reply);
+                        Reply::status("QUEUED")
+                    }
+                    None => reply,
+                }
+            }
+        };
+        reply.encode(self.header.protocol(), &mut self.replies);
+        if let Reply::Error(text) = reply {
+            self.errors.push((self.commands, text));
+        }
+        self.commands += 1;
+        Ok(())
+    }
+
+    fn execute_on_keys(
+        &mut self,
+        command: &Command,
+        arguments: &Arguments<'_>,
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<Reply, Failure> {
+        let node = self.node;
+        if self.is_overtaken.get(self.commands) == Some(&true) && !command.has(Flags::WRITE) {
+            return Ok(Reply::error(OVERTAKEN_READ));
+        }
+        if node.tracks_access() || !node.slots.is_default_home(keys.partition()) {
+            self.admit_keys(command, arguments, keys)?;
+        }
+        // `command-memory-bytes` is for each command or transaction.
+        if self.transaction.as_ref().is_none_or(Vec::is_empty) {
+            keys.set_charged_bytes(0)?;
+        }
+        if command.keys != KeySpec::Scripted {
+            return execute_resolved(command, arguments, keys, node);
+        }
+
+        let began = Instant::now();
+        let outcome = execute_resolved(command, arguments, keys, node);
+        self.script_time += began.elapsed();
+        // The client's node executes the other commands again, and must not repeat a script that ran to its time limit.
+        outcome.map_err(|failure| {
+            let failure = if self.transaction.is_some() { as_execabort(failure) } else { failure };
+            match failure {
+                Failure::Application(why) => stopped_at(self.commands, &why.0),
+                other => other,
+            }
+        })
+    }
+
+    /// Does for each key what a worker does for the key of a request: checks its slot, and records its use.
+    fn admit_keys(&self, command: &Command, arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Result<(), Failure> {
+        let node = self.node;
+        let names = command.keys_in(arguments).unwrap_or_default();
+        let database = keys.namespace().unwrap_or_default();
+        for name in &names {
+            if node.slots.refuses_key(keys.partition(), &database.stored(name), command.has(Flags::WRITE)) {
+                return Err(Failure::NotAnOwner);
+            }
+        }
+        if node.tracks_access() && !command.has(Flags::NO_TOUCH) {
+            node.touch(names);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! A [batch](crate::command::batches) in flight, and what its connection gets when it ends.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use replica::{Dot, Failure};
+
+use crate::clients::Client;
+use crate::clients::admission::Turn;
+use crate::command::batches::{Batch, Role, for_each_command, overtaken_commands};
+use crate::node::Node;
+use crate::request::batch::{Executed, stopped_command};
+use crate::request::error::refusal_of;
+use crate::request::session::LastWrite;
+use crate::resp::Reply;
+use crate::runtime::outbox::{Outbox, SlotId};
+use crate::runtime::worker::in_flight::{Ended, slow_log_text};
+
+/// The state that a connection shares with its batches in flight.
+#[derive(Default)]
+pub(crate) struct Batches {
+    /// The number of their commands.
+    pub(crate) commands: Cell<usize>,
+    /// Set when one that ran alone has ended.
+    pub(crate) rest: Cell<Option<Rest>>,
+}
+
+/// What is left of a batch that ran alone. Its commands are still in the connection's input.
+#[derive(Default)]
+pub(crate) struct Rest {
+    /// The length of the commands that have their replies.
+    pub(crate) answered_bytes: usize,
+    /// The length of the commands that must now execute one by one.
+    pub(crate) failed_bytes: usize,
+    /// Those among them that must not execute again, each with its offset and its reply.
+    pub(crate) refusals: VecDeque<(usize, Reply)>,
+}
+
+/// A batch that waits for its result.
+pub(crate) struct SentBatch {
+    pub(crate) batch: Batch,
+    pub(crate) outbox: Rc<Outbox>,
+    /// The one slot of all its replies.
+    pub(crate) slot: SlotId,
+    pub(crate) shared: Rc<Batches>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) last_write: LastWrite,
+    pub(crate) turn: Turn,
+    /// The start time of its commands.
+    pub(crate) at: Instant,
+}
+
+impl SentBatch {
+    /// Ends it with the coordinator's encoded result.
+    pub(crate) fn end(self, result: &[u8], last_event: Option<Dot>, node: &Node, now: Instant) {
+        let executed = match postcard::from_bytes::<Executed<'_>>(result) {
+            Ok(executed) if self.accepts_count(executed.commands) => executed,
+            // Its writes may have been executed.
+            _ => return self.fail_writes(&Reply::error("ERR cannot decode the coordinator's reply"), node, now),
+        };
+        self.last_write.note_direct(last_event.map(|dot| (self.batch.partition, dot)));
+        self.turn.crowd().note(now.saturating_duration_since(self.at));
+        self.record(0..executed.commands, &executed.errors, node, now);
+        self.release(Rest { answered_bytes: self.batch.input_bytes(executed.commands), ..Rest::default() });
+
+        let mut errors = executed.errors.into_iter().map(|(_, text)| Reply::Error(text));
+        if errors.any(|error| self.outbox.cuts_at(self.slot, &[error])) {
+            return;
+        }
+        self.outbox.fill_with(self.slot, |out| out.extend_from_slice(executed.replies));
+    }
+
+    fn accepts_count(&self, commands: usize) -> bool {
+        let all = self.batch.parts.len();
+        commands == all || (self.batch.header.runs_alone && (1..all).contains(&commands))
+    }
+
+    /// Ends it with a failure.
+    #[cold]
+    pub(crate) fn fail(self, failure: &Failure, node: &Node, now: Instant) {
+        if !self.batch.header.runs_alone || matches!(failure, Failure::NoQuorum { .. }) {
+            return self.fail_writes(&refusal_of(failure, node), node, now);
+        }
+        // Nothing was changed. One by one, only the commands that cause such a failure get it.
+        let mut refusals = VecDeque::new();
+        if let Some((index, failure)) = stopped_command(failure)
+            && index < self.batch.parts.len()
+        {
+            self.refuse(self.operation_at(index), &refusal_of(&failure, node), &mut refusals, node, now);
+        }
+        self.leave_to_connection(refusals);
+    }
+
+    /// Gives an error to each command that must not execute again.
+    fn fail_writes(self, error: &Reply, node: &Node, now: Instant) {
+        let parts = &self.batch.parts;
+        let mut refusals = VecDeque::new();
+        if !self.batch.header.runs_alone {
+            self.refuse(0..parts.len(), error, &mut refusals, node, now);
+            self.release(Rest::default());
+            let replies = Vec::from_iter(refusals.into_iter().map(|(_, reply)| reply));
+            return self.outbox.fill(self.slot, self.batch.header.protocol(), &replies);
+        }
+        for (index, is_overtaken) in overtaken_commands(&self.batch.text).into_iter().enumerate() {
+            let may_repeat = matches!(parts[index].role, Role::Read | Role::SetsTtl) && !is_overtaken;
+            if !may_repeat {
+                self.refuse(index..index + 1, error, &mut refusals, node, now);
+            }
+        }
+        self.leave_to_connection(refusals);
+    }
+
+    /// Returns the indexes of a command, or of its whole transaction.
+    fn operation_at(&self, index: usize) -> Range<usize> {
+        let parts = &self.batch.parts;
+        if parts[index].role != Role::Queued {
+            return index..index + 1;
+        }
+        let multi = parts[..index].iter().rposition(|part| part.role == Role::Multi);
+        let exec = parts[index..].iter().position(|part| part.role == Role::Exec);
+        multi.expect("a batch has whole transactions")..index + exec.expect("a batch has whole transactions") + 1
+    }
+
+    /// Adds the replies of commands that fail with this error. In a transaction, `EXEC` gets it.
+    fn refuse(
+        &self,
+        indexes: Range<usize>,
+        error: &Reply,
+        refusals: &mut VecDeque<(usize, Reply)>,
+        node: &Node,
+        now: Instant,
+    ) {
+        let mut errors = Vec::new();
+        for index in indexes.clone() {
+            let reply = match self.batch.parts[index].role {
+                Role::Multi => Reply::ok(),
+                Role::Queued => Reply::status("QUEUED"),
+                _ => error.clone(),
+            };
+            if let Reply::Error(text) = &reply {
+                errors.push((index, text.clone()));
+            }
+            refusals.push_back((self.batch.input_bytes(index), reply));
+        }
+        self.record(indexes, &errors, node, now);
+    }
+
+    fn leave_to_connection(self, refusals: VecDeque<(usize, Reply)>) {
+        let failed_bytes = self.batch.input_bytes(self.batch.parts.len());
+        self.release(Rest { answered_bytes: 0, failed_bytes, refusals });
+        self.outbox.fill_with(self.slot, |_| {});
+    }
+
+    fn release(&self, rest: Rest) {
+        self.shared.commands.set(self.shared.commands.get() - self.batch.parts.len());
+        if self.batch.header.runs_alone {
+            self.shared.rest.set(Some(rest));
+        }
+    }
+
+    /// Counts commands that have ended, as each would be counted alone.
+    fn record(&self, indexes: Range<usize>, errors: &[(usize, String)], node: &Node, now: Instant) {
+        let parts = &self.batch.parts[indexes.clone()];
+        let Some(last) = parts.last() else { return };
+        self.client.begin_many(parts.len(), last.command.name, self.at);
+        let took = now.saturating_duration_since(self.at);
+        let mut texts = Vec::new();
+        if Ended::is_slow(took, node) {
+            for_each_command(&self.batch.text, |arguments| texts.push(slow_log_text(arguments)));
+        }
+
+        let mut errors = errors.iter().peekable();
+        for (index, part) in indexes.zip(parts) {
+            node.stats.command();
+            let error = errors.next_if(|(at, _)| *at == index).map(|(_, text)| Reply::error(text.as_str()));
+            // These two are answered at once when they come alone.
+            let took = if matches!(part.role, Role::Multi | Role::Queued) { Default::default() } else { took };
+            let ended = Ended { family: part.command.family, stats_index: Some(part.stats_index), took };
+            ended.record(|| texts.get(index).cloned().unwrap_or_default(), error.as_slice(), &self.client, node);
+        }
+    }
+}
