@@ -20,6 +20,7 @@ mod live_holders;
 mod moves;
 mod own_copy;
 mod patches;
+mod prefetch;
 mod previous_owners;
 mod read_budget;
 mod receive;

@@ -465,7 +465,7 @@ impl Partition {
 
     /// Deletes the log's entries of events that have left the clock again.
     fn forget_undone_events(&mut self) {
-        self.log.retain_buffered(|dot| self.meta.clock.contains(&dot));
+        self.log.buffered.keep_only(&self.meta.clock);
         self.removed.forget_after(self.minted());
     }
 
@@ -508,9 +508,7 @@ impl Partition {
             self.meta_mut().residual = self.meta.residual.minus(&self.meta.clock);
         }
         self.prune_needs();
-        if self.log.is_buffer_full() {
-            self.log.store_buffer(self.id, |path, place| txn.edit_derived(path, Some(place)));
-        }
+        self.log.limit_buffers(self.id, |path, place| txn.edit_derived(path, Some(place)));
         match std::mem::take(&mut self.is_waiting_dirty) {
             true if self.waiting == Waiting::default() => txn.remove(&record::waiting(self.id)),
             true => txn.put(&record::waiting(self.id), &record::encode(&self.waiting)),
@@ -529,7 +527,7 @@ impl Partition {
 
     /// Passes all changes since the last checkpoint to `visit`.
     pub(crate) fn take_changes(&mut self, table: &mut Table, visit: &mut dyn FnMut(wal::Change<'_>)) {
-        self.log.store_buffer(self.id, |path, place| table.put_derived(path, place));
+        self.log.store_buffers(self.id, 0, |path, place| table.put_derived(path, place));
         table.take_dirty(self.id, visit);
         if std::mem::take(&mut self.is_meta_unstored) {
             visit(wal::Change::edit(&record::meta(self.id), Some(&key::pack_meta(&self.meta, &mut self.actors))));

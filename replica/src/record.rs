@@ -227,11 +227,21 @@ fn key_path(table: u8, partition: PartitionId, key: (&[u8], u64), spare_bytes: u
 #[inline]
 pub(crate) fn write_key_path(out: &mut Vec<u8>, table: u8, partition: PartitionId, (key, hash): (&[u8], u64)) {
     let mut head = [table; KEY_AT];
-    head[1..3].copy_from_slice(&partition.number().to_be_bytes());
-    head[3..9].copy_from_slice(&hash.to_be_bytes()[..6]);
+    head[1..9].copy_from_slice(&key_path_start(partition, hash)[1..]);
     head[9..].copy_from_slice(&(key.len() as u32).to_be_bytes());
     out.extend_from_slice(&head);
     out.extend_from_slice(key);
+}
+
+/// The start of the paths of a key and of its cells: the table, the partition and the key's hash.
+pub(crate) type PathStart = [u8; 9];
+
+#[inline]
+pub(crate) fn key_path_start(partition: PartitionId, hash: u64) -> PathStart {
+    let mut start = [b'K'; 9];
+    start[1..3].copy_from_slice(&partition.number().to_be_bytes());
+    start[3..].copy_from_slice(&hash.to_be_bytes()[..6]);
+    start
 }
 
 /// As [`key_record`], given the key with its hash.

@@ -1,5 +1,6 @@
 //! The state that a node's threads share.
 
+pub(crate) mod active_workers;
 pub(crate) mod activity;
 pub(crate) mod bootstrap;
 pub(crate) mod budget;
@@ -117,6 +118,7 @@ pub struct Node {
     pub drain: Drain,
     pub(crate) workers: Vec<WorkerHandle>,
     pub(crate) activity: activity::Activity,
+    pub(crate) active_workers: active_workers::ActiveWorkers,
     pub(crate) tasks: tasks::Tasks,
     pub(crate) threads: threads::Threads,
 

@@ -15,6 +15,7 @@ pub(crate) mod sequence;
 pub(crate) mod transit;
 mod turn;
 mod warnings;
+mod wire;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -33,7 +34,7 @@ use crate::os::file_limit;
 use crate::peer::after_send::AfterSend;
 use crate::peer::fault::Faults;
 use crate::peer::frame::{MAX_FRAME_BYTES, encode};
-use crate::peer::lane::{LaneSender, Outgoing};
+use crate::peer::lane::{LaneSender, Outgoing, Sent};
 use crate::peer::warnings::RecentWarnings;
 
 pub use counters::Counters;
@@ -80,6 +81,9 @@ pub(crate) fn configure_socket(stream: &TcpStream, view: &View) -> std::io::Resu
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
 }
+
+/// A way to hand a frame to its lane, for after a delay.
+type SendFrame = fn(&LaneSender, Outgoing, Duration) -> Sent;
 
 pub(crate) struct Link {
     pub(crate) address: SocketAddr,
@@ -205,8 +209,24 @@ impl Peers {
         let faults = self.faults.read().unwrap_or_else(PoisonError::into_inner);
         if !faults.separate(self.me, to) {
             messages.retain(|_| !self.should_drop(faults.drop_percent));
-            self.enqueue_messages(to, messages.iter(), Duration::from_millis(faults.delay_ms.into()));
+            let delay = Duration::from_millis(faults.delay_ms.into());
+            if !self.send_compact(to, messages, delay) {
+                self.enqueue_messages(to, messages.iter(), delay, LaneSender::write_or_queue);
+            }
         }
+    }
+
+    /// Sends a turn in the compact form if it has one, and returns whether it did.
+    fn send_compact(&self, to: NodeId, messages: &[Message], delay: Duration) -> bool {
+        let links = self.links();
+        let Some(Link { requests: lane, .. }) = links.get(&to) else { return false };
+        // The turns for another zone are merged and compressed instead.
+        if lane.is_remote() || !lane.capabilities().has(Capabilities::COMPACT_FRAMES) {
+            return false;
+        }
+        let Some(frame) = turn::pack_compact(messages, self.me) else { return false };
+        self.queue_frame(to, lane, frame, delay, LaneSender::write_or_queue);
+        true
     }
 
     /// Runs `work` once the frames sent so far have left the process, as far as the peers accept them.
@@ -228,7 +248,7 @@ impl Peers {
 
     fn enqueue(&self, to: NodeId, frame: &PeerFrame, delay: Duration) {
         if let PeerFrame::Core(message) = frame {
-            return self.enqueue_messages(to, std::iter::once(message.as_ref()), delay);
+            return self.enqueue_messages(to, std::iter::once(message.as_ref()), delay, LaneSender::queue);
         }
         let links = self.links();
         let Some(link) = links.get(&to) else { return };
@@ -253,26 +273,43 @@ impl Peers {
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_) | PeerFrame::Busy(_));
-        self.queue_frame(to, &link.requests, Outgoing { bytes, is_gossip, ..Outgoing::default() }, delay);
+        self.queue_frame(
+            to,
+            &link.requests,
+            Outgoing { bytes, is_gossip, ..Outgoing::default() },
+            delay,
+            LaneSender::queue,
+        );
     }
 
-    fn enqueue_messages<'m>(&self, to: NodeId, messages: impl ExactSizeIterator<Item = &'m Message>, delay: Duration) {
+    fn enqueue_messages<'m>(
+        &self,
+        to: NodeId,
+        messages: impl ExactSizeIterator<Item = &'m Message>,
+        delay: Duration,
+        send: SendFrame,
+    ) {
         // A large message takes long to encode, so the links are not locked meanwhile.
         let Some(theirs) = self.links().get(&to).map(|link| link.requests.capabilities()) else { return };
         turn::pack(messages, theirs, |lane, frame| {
             if let Some(link) = self.links().get(&to) {
-                self.queue_frame(to, link.lane_for(lane), frame, delay);
+                self.queue_frame(to, link.lane_for(lane), frame, delay, send);
             }
         });
     }
 
-    fn queue_frame(&self, to: NodeId, lane: &LaneSender, frame: Outgoing, delay: Duration) {
+    fn queue_frame(&self, to: NodeId, lane: &LaneSender, frame: Outgoing, delay: Duration, send: SendFrame) {
         let len = frame.bytes.len();
         if len > MAX_FRAME_BYTES {
             // The peer would close the link at every attempt.
             tracing::error!("a message of {len} bytes to {to} is over the limit of {MAX_FRAME_BYTES} and was not sent");
-        } else if !lane.send(frame, if lane.is_remote() { delay + self.zone_delay } else { delay }) {
-            self.counters.dropped_full.add(1);
+            return;
+        }
+        let has_messages = frame.messages > 0;
+        match send(lane, frame, if lane.is_remote() { delay + self.zone_delay } else { delay }) {
+            Sent::Queued if has_messages => self.after_send.note_queued_frame(),
+            Sent::Queued | Sent::Written => {}
+            Sent::NoRoom => self.counters.dropped_full.add(1),
         }
     }
 

@@ -16,6 +16,7 @@
 
 mod cursor;
 mod double;
+mod elements;
 mod encoder;
 mod inline;
 mod integer;
@@ -27,6 +28,7 @@ mod scanner;
 
 pub use double::DoubleText;
 pub(crate) use double::parse_float;
+pub(crate) use elements::{Collection, Elements};
 pub use integer::{IntegerText, parse_integer};
 pub use limits::{Access, Limits};
 pub use protocol::Protocol;

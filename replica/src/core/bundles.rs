@@ -19,6 +19,8 @@ use crate::pack::delta::DeltaPacker;
 pub(super) const MAX_ITEM_BYTES: usize = 16 * 1024;
 /// Bundles end when one has this size, so that none reaches the 64 KiB at which a server treats a message as bulk.
 const FULL_BYTES: usize = 24 * 1024;
+/// The longest bundle with a larger item.
+const MAX_BYTES: usize = 56 * 1024;
 /// A table with more actors is not kept for the next bundles.
 const KEPT_ACTORS: usize = 3;
 
@@ -131,6 +133,13 @@ impl Bundles {
     #[inline]
     pub(super) fn has_room(&self, member: MemberIndex) -> bool {
         self.members[usize::from(member)].bundle.len() < FULL_BYTES
+    }
+
+    /// Returns whether an item of this size fits into any bundle now. One over [`MAX_ITEM_BYTES`] does while they are short.
+    #[inline]
+    pub(super) fn can_take(&self, item_bytes: usize) -> bool {
+        let longest = || self.open.iter().map(|member| self.members[usize::from(*member)].bundle.len()).max();
+        item_bytes <= MAX_ITEM_BYTES || longest().unwrap_or(0) + item_bytes <= MAX_BYTES
     }
 
     /// Adds a delta, request or clock for a member. One that reads no bundles is an unreachable owner, and gets nothing.

@@ -48,6 +48,11 @@ struct Checkpoint {
 }
 
 impl Output {
+    /// Returns whether a checkpoint has yet to take some partitions.
+    pub(super) fn is_collecting(&self) -> bool {
+        self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.remaining.is_empty())
+    }
+
     /// Records the end of a transaction. Returns whether it belongs to the turn's batch.
     #[inline]
     pub(super) fn note_commit(&mut self, partition: PartitionId, is_edited: bool, has_logged: bool) -> bool {
@@ -167,6 +172,11 @@ impl Core {
             let Some(index) = remaining.iter().rposition(|id| !self.jobs.is_busy(*id)) else { break };
             let id = remaining.remove(index);
             let Some(partition) = self.partitions.get_mut(id) else { break };
+            // Making records takes several times as long as writing them, so a long log gets steps of its own.
+            if partition.store_some_log_buffers(self.table.get_mut(), max_bytes / 4) {
+                remaining.push(id);
+                break;
+            }
             partition.take_changes(self.table.get_mut(), &mut |change| change.write(changes));
         }
         if remaining.is_empty() { Some(std::mem::take(changes)) } else { None }

@@ -17,6 +17,7 @@
 //! A run of replies is for its ticket, and for one more per byte, which is the distance from the previous ticket. So a
 //! run steps over any item that was lost, was refused or waits, and the later ones are still acknowledged.
 
+mod compact;
 pub(crate) mod summary;
 
 use crate::context::Context;

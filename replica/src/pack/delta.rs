@@ -236,30 +236,53 @@ impl<'b> DeltaReader<'b> {
     pub(crate) fn into_changes(mut self) -> Result<Vec<Change>, StoreError> {
         let mut changes = Vec::new();
         while !self.is_at_end() {
-            let mut unpacker = self.unpacker().ok_or_else(|| damaged("a dot is out of range"))?;
-            let tag = unpacker.byte()?;
-            let place = match tag & PLACE {
-                PARTITION => Place::Partition,
-                KEY => Place::Key(unpacker.bytes()?),
-                CELL => {
-                    let key = unpacker.bytes()?;
-                    let (kind, name) = unpacker.cell_name()?;
-                    Place::Cell(key, CellId { kind, name: name.to_vec() })
-                }
-                _ => return Err(damaged("invalid place tag")),
-            };
-            let seen = match tag & !(PLACE | ENTRY | PATCH) {
-                0 => Context::new(),
-                SEEN_DOT => Context::from_iter([unpacker.dot()?]),
-                SEEN_CONTEXT => unpacker.context()?,
-                _ => return Err(damaged("invalid change tag")),
-            };
-            unpacker.last_counter = self.next.counter;
-            let entry = (tag & ENTRY != 0).then(|| unpacker.entry()).transpose()?;
-            changes.push(Change { place, dot: self.next, entry, seen });
-            self.rest = unpacker.remaining;
-            self.next.counter += 1;
+            changes.push(self.take_next()?);
         }
         Ok(changes)
+    }
+
+    /// Unpacks the next change, and those behind it that have the same key.
+    pub(crate) fn take_of_next_key(&mut self) -> Result<Vec<Change>, StoreError> {
+        let key = self.next_key();
+        let mut changes = vec![self.take_next()?];
+        while key.is_some() && self.next_key() == key {
+            changes.push(self.take_next()?);
+        }
+        Ok(changes)
+    }
+
+    /// Returns the key of the next change, if there is one and it has a key.
+    #[inline]
+    fn next_key(&self) -> Option<&'b [u8]> {
+        let mut unpacker = self.unpacker()?;
+        unpacker.byte().ok().filter(|tag| matches!(tag & PLACE, KEY | CELL))?;
+        unpacker.slice().ok()
+    }
+
+    fn take_next(&mut self) -> Result<Change, StoreError> {
+        let mut unpacker = self.unpacker().ok_or_else(|| damaged("a dot is out of range"))?;
+        let tag = unpacker.byte()?;
+        let place = match tag & PLACE {
+            PARTITION => Place::Partition,
+            KEY => Place::Key(unpacker.bytes()?),
+            CELL => {
+                let key = unpacker.bytes()?;
+                let (kind, name) = unpacker.cell_name()?;
+                Place::Cell(key, CellId { kind, name: name.to_vec() })
+            }
+            _ => return Err(damaged("invalid place tag")),
+        };
+        let seen = match tag & !(PLACE | ENTRY | PATCH) {
+            0 => Context::new(),
+            SEEN_DOT => Context::from_iter([unpacker.dot()?]),
+            SEEN_CONTEXT => unpacker.context()?,
+            _ => return Err(damaged("invalid change tag")),
+        };
+        unpacker.last_counter = self.next.counter;
+        let entry = (tag & ENTRY != 0).then(|| unpacker.entry()).transpose()?;
+        let dot = self.next;
+        self.rest = unpacker.remaining;
+        self.next.counter += 1;
+        Ok(Change { place, dot, entry, seen })
     }
 }

@@ -4,8 +4,10 @@
 //! only the replicas furthest behind still need. Those replicas are streamed the partition when they return
 //! (`sync.rs`). Nothing else depends on the log, since cells have their own causal context.
 //!
-//! Most entries are deleted within seconds. So new ones stay in a buffer, and become records only at a checkpoint or when
-//! the buffer is full. After a crash, the write-ahead log has them.
+//! Most entries are deleted within seconds. So new ones stay in [buffers](chunks), and become records only at a checkpoint or
+//! when those are over their limit. After a crash, the write-ahead log has them.
+
+mod chunks;
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -14,9 +16,9 @@ use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::model::place::PlaceRef;
 use crate::partition::Partition;
+use crate::partition::log::chunks::Buffered;
 use crate::record::DotTable;
-use crate::store::{Txn, Visit};
-use crate::wal;
+use crate::store::{Table, Txn, Visit};
 
 /// A step deletes or measures this many records, plus as many as the tick has added, so it keeps pace with writes.
 const RECORDS_PER_STEP: usize = 4_096;
@@ -24,10 +26,6 @@ const RECORDS_PER_STEP: usize = 4_096;
 const MAX_RECORDS_PER_STEP: usize = 65_536;
 /// Stable entries are deleted once there are this many, or all are stable. A scan costs the same for few as for many.
 const MIN_EVENTS_TO_PRUNE: u64 = 32;
-/// The size of the buffer of new entries.
-const BUFFER_BYTES: usize = 32 * 1024;
-/// Its capacity after the first entry.
-const FIRST_BUFFER_BYTES: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DotLog {
@@ -39,8 +37,8 @@ pub(super) struct DotLog {
     truncated_dots: Context,
     /// Dots that every replica has on disk, and whose log records may still exist.
     prunable_dots: Context,
-    /// The entries that have no record yet, as events of the write-ahead log.
-    buffer: Vec<u8>,
+    /// The entries that have no record yet.
+    pub(super) buffered: Buffered,
     /// The number of entries that have become records since the last tick.
     recent_records: usize,
 }
@@ -58,56 +56,34 @@ enum Measured {
 }
 
 impl DotLog {
-    /// Iterates over the dots and encoded places in the buffer.
-    pub(super) fn buffered(&self) -> impl Iterator<Item = (Dot, &[u8])> {
-        let mut bytes = &self.buffer[..];
-        std::iter::from_fn(move || {
-            let (dot, place, rest) = wal::take_dot(bytes)?;
-            bytes = rest;
-            Some((dot, place))
-        })
-    }
-
-    /// Deletes the entries in the buffer whose dots are not to be kept.
-    pub(super) fn retain_buffered(&mut self, mut keeps: impl FnMut(Dot) -> bool) {
-        let (mut read, mut kept) = (0, 0);
-        while let Some((dot, _, rest)) = wal::take_dot(&self.buffer[read..]) {
-            let end = self.buffer.len() - rest.len();
-            if keeps(dot) {
-                self.buffer.copy_within(read..end, kept);
-                kept += end - read;
-            }
-            read = end;
-        }
-        self.buffer.truncate(kept);
-        if kept == 0 {
-            self.buffer = Vec::new();
-        }
-    }
-
     /// Forgets all that it knows of the records.
     pub(super) fn forget_records(&mut self) {
-        *self = Self { buffer: std::mem::take(&mut self.buffer), ..Self::default() };
+        *self = Self { buffered: std::mem::take(&mut self.buffered), ..Self::default() };
     }
 
+    /// If the newest buffer is full, passes the records of the entries over the limit to `put`.
     #[inline]
-    pub(super) fn is_buffer_full(&self) -> bool {
-        self.buffer.len() > BUFFER_BYTES - BUFFER_BYTES / 8
+    pub(super) fn limit_buffers(&mut self, partition: PartitionId, put: impl FnMut(&[u8], &[u8])) {
+        if self.buffered.is_newest_full() {
+            self.store_buffers(partition, self.buffered.max_chunk_bytes, put);
+        }
     }
 
-    /// Empties the buffer, and passes the path and value of each entry's record to `put`.
-    pub(super) fn store_buffer(&mut self, partition: PartitionId, mut put: impl FnMut(&[u8], &[u8])) {
-        let mut bytes = 0;
-        let mut records = 0;
-        for (dot, place) in self.buffered() {
+    /// Passes the path and value of the oldest entries' records to `put`, until at most `kept_bytes` are buffered.
+    pub(super) fn store_buffers(
+        &mut self,
+        partition: PartitionId,
+        kept_bytes: usize,
+        mut put: impl FnMut(&[u8], &[u8]),
+    ) {
+        let mut buffered = std::mem::take(&mut self.buffered);
+        buffered.shrink_to(kept_bytes, |dot, place| {
             let path = DotTable::Log.record(partition, &dot);
-            bytes += self.measured_size(&path, place.len());
-            records += 1;
+            self.measured_bytes += self.measured_size(&path, place.len());
+            self.recent_records += 1;
             put(&path, place);
-        }
-        self.recent_records += records;
-        self.measured_bytes += bytes;
-        self.buffer = Vec::new();
+        });
+        self.buffered = buffered;
     }
 
     fn step_limit(&self) -> usize {
@@ -146,17 +122,30 @@ impl Partition {
     /// Logs the place that an event touched.
     #[inline]
     pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: PlaceRef<'_>) {
-        let start = self.log.buffer.len();
-        if start == 0 {
-            self.log.buffer.reserve(FIRST_BUFFER_BYTES);
-        }
-        wal::write_dot(&mut self.log.buffer, dot, place);
-        txn.log_dot(self.id, &self.log.buffer[start..]);
+        txn.log_dot(self.id, self.log.buffered.push(dot, place));
+    }
+
+    pub(crate) fn has_buffered_log(&self) -> bool {
+        self.log.buffered.bytes() > 0
+    }
+
+    /// Sets the size of the full buffers that the log keeps.
+    pub(crate) fn limit_log_buffers(&mut self, bytes: usize) {
+        self.log.buffered.max_chunk_bytes = bytes;
+    }
+
+    /// Makes records of about `step_bytes` of the log's buffers, if they have more. Returns whether it did.
+    pub(crate) fn store_some_log_buffers(&mut self, table: &mut Table, step_bytes: usize) -> bool {
+        let Some(kept_bytes) = self.log.buffered.chunk_bytes().checked_sub(step_bytes.max(1)) else { return false };
+        // New writes must not refill them, or the checkpoint might never take the partition.
+        self.limit_log_buffers(kept_bytes);
+        self.log.store_buffers(self.id, kept_bytes, |path, place| table.put_derived(path, place));
+        true
     }
 
     /// Returns the size of the log, as far as it has been measured.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.log.measured_bytes + self.log.buffer.len() as u64
+        self.log.measured_bytes + self.log.buffered.bytes() as u64
     }
 
     /// Returns whether more than one step may be left to prune or to measure.
@@ -239,8 +228,7 @@ impl Partition {
 
     /// Deletes the entries of these events, up to a limit, and returns the events deleted.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        let mut pruned = Context::new();
-        self.log.retain_buffered(|dot| !(events.contains(&dot) && pruned.insert(dot)));
+        let mut pruned = self.log.buffered.remove(events);
         if self.log.measured_bytes == 0 && !self.is_measuring_log() {
             return Ok(events.clone());
         }

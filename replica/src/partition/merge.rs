@@ -102,30 +102,31 @@ impl Partition {
         // Nothing counts as expired, since the author's events decide what is removed.
         let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
         let mut open = PlainKey::default();
-        while let Some(key) = changes.next_plain_key() {
-            let Some(mut plain) = PlainWrite::open(self, txn, &mut open, key, &mut pending)? else { break };
-            if !plain.apply_run(changes, latest)? {
-                break;
+        let mut merged = Merged::default();
+        while !changes.is_at_end() {
+            if let Some(key) = changes.next_plain_key()
+                && let Some(mut plain) = PlainWrite::open(self, txn, &mut open, key, &mut pending)?
+                && plain.apply_run(changes, latest)?
+            {
+                open.close();
+                continue;
             }
             open.close();
-        }
-        if changes.is_at_end() {
-            return Ok(Merged::default());
-        }
 
-        // Events apply in order, so the first that is not plain takes all later ones to the general code.
-        let rest = changes.into_changes()?;
-        if !rest.iter().all(|change| is_valid(self, change)) {
-            return Err(StoreError("a delta names events that cannot exist".to_owned()));
-        }
-        changes.next.counter += rest.len() as u64;
-        for change in &rest {
-            if let Some(entry) = &change.entry {
-                *latest = entry.at.max(*latest);
+            // An event that is not plain takes the next ones of its key along to the general code, which stores the key once.
+            let of_key = changes.take_of_next_key()?;
+            if !of_key.iter().all(|change| is_valid(self, change)) {
+                return Err(StoreError("a delta names events that cannot exist".to_owned()));
             }
+            for change in &of_key {
+                if let Some(entry) = &change.entry {
+                    *latest = entry.at.max(*latest);
+                }
+            }
+            txn.check_budget(of_key.len() as u64)?;
+            merged.add(self.apply_changes(txn, &of_key, |dot| is_from(dot, &first))?);
         }
-        txn.check_budget(rest.len() as u64)?;
-        self.apply_changes(txn, &rest, |dot| is_from(dot, &first))
+        Ok(merged)
     }
 
     /// Keeps the changes that a delta has made to the checksums, unless it went over the transaction's budget.

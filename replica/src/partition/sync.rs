@@ -107,7 +107,7 @@ impl Partition {
         missing: &Context,
     ) -> Result<Option<BTreeMap<Vec<u8>, Events>>, StoreError> {
         let mut touched: BTreeMap<Vec<u8>, Events> = BTreeMap::new();
-        let buffered: BTreeMap<Dot, &[u8]> = self.log.buffered().filter(|(dot, _)| missing.contains(dot)).collect();
+        let buffered: BTreeMap<Dot, &[u8]> = self.log.buffered.among(missing).collect();
         for ((first, last), (_, interval)) in missing.stretches().zip(missing.intervals()) {
             let mut found = Vec::new();
             self.scan_log(txn, first..=last, &mut |key, place| {

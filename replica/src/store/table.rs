@@ -14,7 +14,10 @@ mod removals;
 
 use std::collections::BTreeSet;
 
+use smallvec::SmallVec;
+
 use crate::id::{PARTITIONS, PartitionId};
+use crate::record::PathStart;
 use crate::store::table::edit::Undo;
 use crate::store::table::evict::Hand;
 use crate::store::tree::Tree;
@@ -183,6 +186,22 @@ impl Table {
 
     pub(crate) fn has_removed_prefix(&self) -> bool {
         self.has_removed_prefix
+    }
+
+    pub(crate) fn limit_bytes(&self) -> usize {
+        self.limit_bytes
+    }
+
+    /// Touches the memory that lookups of keys and of their first cells will read, given the starts of their paths.
+    pub(crate) fn prefetch(&self, starts: impl Iterator<Item = PathStart>) {
+        let mut lookups = SmallVec::<[_; 64]>::new();
+        for mut start in starts {
+            for table in [b'K', b'C'] {
+                start[0] = table;
+                lookups.push((&self.records(&start).tree, start));
+            }
+        }
+        Tree::prefetch(&lookups);
     }
 
     pub(crate) fn set_limit(&mut self, limit_bytes: usize) {

@@ -11,10 +11,13 @@ mod node;
 mod value;
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+
+use crate::record::PathStart;
 
 use buffer::Comparer;
 pub(super) use buffer::{Joiner, Path};
@@ -114,6 +117,24 @@ impl Tree {
     #[inline]
     pub(super) fn get(&self, path: &[u8]) -> Lookup<'_> {
         self.find(path).0
+    }
+
+    /// Descends several trees towards the starts of paths, one level at a time. No step depends on the step before it, so the
+    /// processor waits for their cache misses together.
+    pub(super) fn prefetch(lookups: &[(&Self, PathStart)]) {
+        let roots = lookups.iter().filter_map(|(tree, start)| Some((tree.root.as_deref()?, start)));
+        let mut descents: SmallVec<[_; 64]> = roots.collect();
+        let mut places = SmallVec::<[_; 64]>::new();
+        while !descents.is_empty() {
+            black_box(descents.iter().map(|(node, _)| node.len()).sum::<usize>());
+            places.extend(descents.drain(..).map(|(node, start)| (node, start, node.estimate_place(start))));
+            for (node, start, place) in places.drain(..) {
+                match node.children.get(place) {
+                    Some(child) => descents.push((child, start)),
+                    None => node.touch_record(place),
+                }
+            }
+        }
     }
 
     /// Returns the path and the value of a large record, in one buffer.

@@ -131,7 +131,7 @@ fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resul
             Step::Reply(reply) => return Ok(reply),
             Step::Replies(replies) => return Ok(Reply::Array(replies)),
             Step::Wait(_) => return Ok(Reply::error("ERR this command cannot be part of a transaction")),
-            Step::Short(..) => {
+            Step::Short(..) | Step::Elements(_) => {
                 step = step.expanded();
                 continue;
             }

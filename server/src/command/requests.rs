@@ -36,8 +36,8 @@ pub(super) use calls::{
 pub(super) use conditional::{Conditional, no_owner, pre_read_quorum, send_conditional, use_term, with_term};
 pub(super) use one_slot::{Fallback, OneSlotCall};
 pub(super) use reads::{
-    Indexes, count_read, forward_read, names_if_missed, notify_misses, read, read_at_once, read_first, read_kind,
-    read_on_keys, read_slice, read_then, read_value,
+    Indexes, Listing, count_read, forward_read, names_if_missed, notify_misses, read, read_at_once, read_first,
+    read_kind, read_on_keys, read_slice, read_then, read_value,
 };
 
 /// Writes a key, for a reply that exposes no dots.

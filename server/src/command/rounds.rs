@@ -81,7 +81,7 @@ impl Step {
                 Step::Reply(reply) => return budget.finish(reply),
                 Step::Replies(_) => return Reply::error("ERR this command needs a connection of its own"),
                 Step::Wait(blocked) => break blocked,
-                Step::Short(..) => self.expanded(),
+                Step::Short(..) | Step::Elements(_) => self.expanded(),
                 Step::Ask(requests, finish) => {
                     let answers;
                     (answers, budget) = budget.ask_all(caller.seen, node, requests).await;

@@ -113,7 +113,7 @@ impl flow::Step {
             Self::Reply(reply) => return Step::Reply(reply),
             Self::Replies(replies) => return Step::Replies(replies),
             Self::Wait(future) => return Step::Wait(future),
-            Self::Short(..) => return self.expanded().into_public(),
+            Self::Short(..) | Self::Elements(_) => return self.expanded().into_public(),
             Self::Ask(requests, finish) => (requests, None, finish),
             Self::Compute(work, finish) => (Vec::new(), Some(work), finish),
         };

@@ -1,6 +1,8 @@
 //! Measures how long a request waited in the kernel's socket buffer, because the worker was busy or the process was
 //! stopped.
 
+use std::any::Any;
+use std::io;
 use std::time::Duration;
 
 use tokio::net::{TcpStream, UnixStream};
@@ -12,11 +14,26 @@ use crate::net::tls::Duplex;
 pub(crate) trait Connected: Duplex {
     /// Returns the underlying TCP socket, if it has one.
     fn socket(&self) -> Option<&TcpStream>;
+
+    /// Whether it can move to the runtime of another thread.
+    const CAN_DETACH: bool = true;
+
+    fn detach(self) -> io::Result<Detached>;
+}
+
+/// A connection between two runtimes.
+pub(crate) enum Detached {
+    Tcp(std::net::TcpStream),
+    Unix(std::os::unix::net::UnixStream),
 }
 
 impl Connected for TcpStream {
     fn socket(&self) -> Option<&TcpStream> {
         Some(self)
+    }
+
+    fn detach(self) -> io::Result<Detached> {
+        self.into_std().map(Detached::Tcp)
     }
 }
 
@@ -24,11 +41,21 @@ impl Connected for TlsStream<TcpStream> {
     fn socket(&self) -> Option<&TcpStream> {
         Some(self.get_ref().0)
     }
+
+    const CAN_DETACH: bool = false;
+
+    fn detach(self) -> io::Result<Detached> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 impl Connected for UnixStream {
     fn socket(&self) -> Option<&TcpStream> {
         None
+    }
+
+    fn detach(self) -> io::Result<Detached> {
+        self.into_std().map(Detached::Unix)
     }
 }
 
@@ -39,6 +66,8 @@ pub(crate) enum Accepted {
     Unix(UnixStream),
     /// From inside the process.
     Own(UnixStream),
+    /// From another worker, with its state.
+    Relocated(Box<dyn Any + Send>),
 }
 
 /// Turns on kernel receive timestamps. They have no measurable cost, and cannot be obtained afterwards.

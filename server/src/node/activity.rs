@@ -99,6 +99,11 @@ impl Activity {
         *self.workers[index].free_at.lock().unwrap_or_else(PoisonError::into_inner) = now;
     }
 
+    /// Returns whether a worker has missed its tick, or has a job.
+    pub(crate) fn is_late(&self, index: usize) -> bool {
+        self.workers[index].free_at.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > TICK_TIME + LATE_TIME
+    }
+
     /// Records that the calling worker begins a tick, a turn or a command with a time limit of its own.
     pub(crate) fn note_progress(&self) {
         if let Some(worker) = WORKER.get().and_then(|index| self.workers.get(index)) {

@@ -105,6 +105,8 @@ pub enum ToWorker {
     PeerBusy(NodeId, u64),
     /// Describe this node's copy of a key.
     Describe(CopyRequest),
+    /// A connection of another worker, with its state.
+    Adopt(Box<dyn std::any::Any + Send>),
 }
 
 /// The messages of one frame from another node.

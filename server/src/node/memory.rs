@@ -16,6 +16,8 @@ use crate::resp::Reply;
 const EMPTY_BYTES: u64 = 1 << 20;
 /// The memory of a record in the table besides its bytes.
 const RECORD_BYTES: u64 = 12;
+/// About the size of the cache that a processor core has to itself.
+const PROCESSOR_CACHE_BYTES: u64 = 1024 * 1024;
 /// Spare room and fragmentation add at least this part to the records of a table.
 const SPARE_DIVISOR: u64 = 2;
 /// The longest that a command waits for a checkpoint. After that the disk's backlog limits the writers.
@@ -158,6 +160,12 @@ impl Memory {
         self.by_worker[worker].bytes.store(usage.bytes, Relaxed);
         let table_bytes = usage.bytes.saturating_sub(usage.shared_bytes) + RECORD_BYTES * usage.records;
         self.by_worker[worker].table_bytes.store(table_bytes, Relaxed);
+    }
+
+    /// Returns whether the keys are too large to stay in the processor's cache.
+    #[inline]
+    pub(crate) fn has_large_table(&self) -> bool {
+        self.by_worker.iter().map(|usage| usage.table_bytes.load(Relaxed)).sum::<u64>() > PROCESSOR_CACHE_BYTES
     }
 
     /// Makes room for the copies of a slot move that has stored a batch of this size.

@@ -1,6 +1,9 @@
-//! The scheduler's state of a thread, which shows whether it computes or is blocked.
+//! The scheduler's state of a thread, which shows whether it computes or is blocked, and its CPU time.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// Lets other threads look at a thread.
 #[derive(Debug)]
@@ -23,5 +26,24 @@ impl ThreadProbe {
             return None;
         }
         field("voluntary_ctxt_switches:")?.parse().ok()
+    }
+}
+
+/// Measures the CPU time of the thread that has created it.
+#[derive(Debug)]
+pub(crate) struct CpuMeter {
+    cpu_time: Duration,
+    at: Instant,
+}
+
+impl CpuMeter {
+    pub(crate) fn of_this_thread() -> Self {
+        Self { cpu_time: clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default(), at: Instant::now() }
+    }
+
+    /// Returns the CPU time and the real time since the last call.
+    pub(crate) fn lap(&mut self) -> (Duration, Duration) {
+        let last = std::mem::replace(self, Self::of_this_thread());
+        (self.cpu_time.saturating_sub(last.cpu_time), self.at - last.at)
     }
 }

@@ -4,40 +4,57 @@
 //! they have not received, so they may retry what it did not answer. It cannot return with a second copy that no client
 //! could have replaced or removed meanwhile. No lane is waited for, so a stalled peer delays nothing.
 
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Work that waits for the lanes' tasks to run: at most two pieces per worker.
+/// Work that waits for the lanes' tasks to run.
 #[derive(Default)]
-pub(crate) struct AfterSend(OnceLock<UnboundedSender<Work>>);
+pub(crate) struct AfterSend {
+    queue: OnceLock<UnboundedSender<Work>>,
+    /// The number of pieces of work that have not ended.
+    waiting: Arc<AtomicUsize>,
+}
 
 impl AfterSend {
     /// Starts the queue on the thread that runs the lanes' tasks.
     pub(crate) fn start(&self) {
-        self.0.get_or_init(|| {
+        self.queue.get_or_init(|| {
             let (sender, mut queue) = unbounded_channel::<Work>();
+            let waiting = Arc::clone(&self.waiting);
             tokio::task::spawn_local(async move {
                 let mut due = Vec::new();
                 while queue.recv_many(&mut due, usize::MAX).await > 0 {
                     // Every frame queued earlier has woken its lane's task.
                     tokio::task::yield_now().await;
-                    due.drain(..).for_each(|work| work());
+                    for work in due.drain(..) {
+                        work();
+                        waiting.fetch_sub(1, Ordering::Release);
+                    }
                 }
             });
             sender
         });
     }
 
-    /// Queues work. It runs in order.
+    /// Makes later work wait for the lanes' tasks, because one of them has a frame to write.
+    pub(super) fn note_queued_frame(&self) {
+        self.enqueue(|| {});
+    }
+
+    /// Runs work in order: at once, unless a frame or other work waits.
     pub(super) fn push(&self, work: impl FnOnce() + Send + 'static) {
-        match self.0.get() {
-            // The task ends only with the process.
-            Some(queue) => drop(queue.send(Box::new(work))),
-            None => work(),
-        }
+        if self.waiting.load(Ordering::Acquire) == 0 { work() } else { self.enqueue(work) }
+    }
+
+    fn enqueue(&self, work: impl FnOnce() + Send + 'static) {
+        let Some(queue) = self.queue.get() else { return work() };
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        // The task ends only with the process.
+        drop(queue.send(Box::new(work)));
     }
 }
 
@@ -63,8 +80,9 @@ mod tests {
             spawn_local(async move { sent.send(frames.recv().await.unwrap()).unwrap() });
             store("earlier");
             lane.send("sent").unwrap();
+            after_send.note_queued_frame();
             store("stored");
-            for expected in ["alone", "sent", "earlier", "stored"] {
+            for expected in ["alone", "earlier", "sent", "stored"] {
                 assert_eq!(order.recv().await, Some(expected));
             }
         };

@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::peer::frame::{PeerFrame, Received, begin, read};
-    use crate::peer::lane::{Lane, LaneSender, lane};
+    use crate::peer::lane::{Lane, LaneSender, Sent, lane};
     use crate::peer::sequence::Sequence;
     use crate::peer::{Counters, turn};
 
@@ -155,7 +155,7 @@ mod tests {
         };
         let mut far = Peer(far, sequence());
         tokio::select! {
-            ended = queue.pump(near, sequence(), &counters) => panic!("{ended:?}"),
+            ended = queue.pump(near, None, sequence(), &counters) => panic!("{ended:?}"),
             () = beats => panic!("the lane closed"),
             () = test(&sender, &mut far, &counters) => {}
         }
@@ -165,7 +165,9 @@ mod tests {
     fn send(sender: &LaneSender, ticket: Ticket) -> bool {
         let delta = Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new());
         let mut fits = false;
-        turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| fits = sender.send(frame, Duration::ZERO));
+        turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| {
+            fits = sender.queue(frame, Duration::ZERO) == Sent::Queued
+        });
         fits
     }
 

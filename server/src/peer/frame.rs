@@ -8,11 +8,14 @@
 //! words precede the payload: the send time ([`Transit`](super::transit)), and the crc32 of the three words before it,
 //! so that a reader never waits on a damaged length. An empty payload is a heartbeat. A bad checksum closes the
 //! connection before any of the frame is used; its contents are lost, as on any network.
+//!
+//! With `Capabilities::COMPACT_FRAMES` a byte comes first. If it is 0, that header follows. Otherwise it is one more than the length,
+//! and only the checksum and the send time follow. The checksum then covers both, since so short a wait does no harm.
 
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
-use replica::{Gossip, Message};
+use replica::{Bundle, Gossip, Message, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -40,6 +43,8 @@ const MIN_BYTES_PER_S: usize = 128 * 1024;
 pub(super) const INITIAL_BYTES: usize = 320;
 /// Length and checksum.
 pub(super) const HEAD_BYTES: usize = 8;
+/// The first byte of a frame that is too long for the short header.
+const LONG_HEADER: u8 = 0;
 /// A heartbeat: an empty payload and its checksum.
 pub(super) const HEARTBEAT: &[u8] = &[0; HEAD_BYTES];
 
@@ -84,6 +89,8 @@ pub enum PeerFrame {
     DeviceConflicts(u64),
     /// The hashes of keys that were read from the sender's copy. It needs `Capabilities::CONFIRMATIONS`.
     UsedKeys(Vec<u64>),
+    /// One bundle follows in its compact form, to the end of the frame. It needs `Capabilities::COMPACT_FRAMES`.
+    CompactBundle,
 }
 
 /// The most messages in one frame.
@@ -111,8 +118,12 @@ pub(crate) enum Received {
     Other(PeerFrame),
 }
 
-fn decode(payload: &[u8]) -> std::io::Result<Received> {
+fn decode(payload: &[u8], sender: Option<NodeId>) -> std::io::Result<Received> {
     Ok(match postcard::take_from_bytes(payload).map_err(decode_error)? {
+        (PeerFrame::CompactBundle, rest) => {
+            let bundle = sender.and_then(|sender| Bundle::from_compact(rest, sender));
+            Received::Messages(vec![Message::Bundle(bundle.ok_or_else(|| invalid("a compact bundle is damaged"))?)])
+        }
         (PeerFrame::Core(message), _) => Received::Messages(vec![*message]),
         (PeerFrame::Turn, mut rest) => {
             let mut messages = Vec::new();
@@ -199,19 +210,61 @@ pub(super) fn end(mut out: Vec<u8>) -> Vec<u8> {
 
 /// Appends a frame to a write buffer.
 pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
-    let start = out.len();
     let (head, payload) = frame.split_at(HEAD_BYTES);
-    out.extend_from_slice(head);
-    let mask = sequence.next_mask().to_le_bytes();
-    out[start + 4..].iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
-    if let Some(transit) = sequence.transit() {
-        out.extend_from_slice(&transit.elapsed_ms(Instant::now()).to_le_bytes());
+    let checksum = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) ^ sequence.next_mask();
+    let sent_ms = sequence.transit().map(|transit| transit.elapsed_ms(Instant::now()));
+    if sequence.has_short_headers() {
+        let first = u8::try_from(payload.len() + 1).unwrap_or(LONG_HEADER);
+        out.push(first);
+        if let Some(sent_ms) = sent_ms.filter(|_| first != LONG_HEADER) {
+            out.extend_from_slice(&(checksum ^ short_header_checksum(first, sent_ms)).to_le_bytes());
+            out.extend_from_slice(&sent_ms.to_le_bytes());
+            out.extend_from_slice(payload);
+            return;
+        }
+    }
+
+    let start = out.len();
+    out.extend_from_slice(&head[..4]);
+    out.extend_from_slice(&checksum.to_le_bytes());
+    if let Some(sent_ms) = sent_ms {
+        out.extend_from_slice(&sent_ms.to_le_bytes());
     }
     if sequence.has_heartbeats() {
         let checksum = crc32fast::hash(&out[start..]).to_le_bytes();
         out.extend_from_slice(&checksum);
     }
     out.extend_from_slice(payload);
+}
+
+fn short_header_checksum(first: u8, sent_ms: u32) -> u32 {
+    crc32fast::hash(&(u64::from(first) << 32 | u64::from(sent_ms)).to_le_bytes())
+}
+
+/// The fields of either header.
+struct Header {
+    len: usize,
+    checksum: u32,
+    sent_ms: u32,
+}
+
+async fn read_header(stream: &mut (impl AsyncRead + Unpin), sequence: &mut Sequence) -> std::io::Result<Header> {
+    let first = if sequence.has_short_headers() { stream.read_u8().await? } else { LONG_HEADER };
+    if first != LONG_HEADER {
+        let checksum = stream.read_u32_le().await?;
+        let sent_ms = stream.read_u32_le().await?;
+        let checksum = checksum ^ short_header_checksum(first, sent_ms);
+        return Ok(Header { len: usize::from(first - 1), checksum, sent_ms });
+    }
+    let mut head = [0; HEAD_BYTES + 4];
+    let head_bytes = HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 };
+    stream.read_exact(&mut head[..head_bytes]).await?;
+    if sequence.has_heartbeats() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
+        return Err(invalid("a frame header has a bad checksum: it was damaged"));
+    }
+    let [len, checksum, sent_ms] =
+        [0, 4, 8].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
+    Ok(Header { len: len as usize, checksum, sent_ms })
 }
 
 /// Reads one handshake frame. Also returns the bytes that a later version has appended to the value.
@@ -234,9 +287,10 @@ pub(crate) async fn read(
         let bytes = decompressed(read_payload(stream, &limit_bytes, sequence).await?)?;
         if !bytes.is_empty() || !sequence.has_heartbeats() {
             let size = HEAD_BYTES + bytes.len();
+            let sender = sequence.sender;
             let frame = match size > LARGE_BYTES {
-                true => tokio::task::spawn_blocking(move || decode(&bytes)).await?,
-                false => decode(&bytes),
+                true => tokio::task::spawn_blocking(move || decode(&bytes, sender)).await?,
+                false => decode(&bytes, sender),
             };
             return Ok((frame?, size));
         }
@@ -249,23 +303,11 @@ async fn read_payload(
     limit_bytes: impl Fn() -> usize,
     sequence: &mut Sequence,
 ) -> std::io::Result<Vec<u8>> {
-    let mut head = [0; HEAD_BYTES + 4];
-    let head_bytes = HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 };
     let silence_limit = sequence.silence_limit;
-    let read_head = async {
-        stream.read_exact(&mut head[..head_bytes]).await?;
-        if sequence.has_heartbeats() { stream.read_u32_le().await.map(Some) } else { Ok(None) }
-    };
-    let head_checksum = unless_silent(silence_limit, read_head).await?;
-    if head_checksum.is_some_and(|checksum| checksum != crc32fast::hash(&head[..head_bytes])) {
-        return Err(invalid("a frame header has a bad checksum: it was damaged"));
-    }
-    let [len, checksum, sent_ms] =
-        [0, 4, 8].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
+    let Header { len, checksum, sent_ms } = unless_silent(silence_limit, read_header(stream, sequence)).await?;
     if let Some(transit) = sequence.transit() {
         transit.note(Instant::now(), sent_ms);
     }
-    let len = len as usize;
     let mask = sequence.next_mask();
     let limit_bytes = limit_bytes();
     if len > limit_bytes {

@@ -4,6 +4,7 @@
 //! A lane's queue is bounded in frames and bytes. A frame that has waited too long is dropped: its caller has given up,
 //! and anti-entropy repairs lost updates. The receiver limits the bytes in flight ([`credit`](super::credit)).
 
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::peer::counters::Counters;
 use crate::peer::credit::{FRAME_OVERHEAD_BYTES, SendWindow};
 use crate::peer::frame::{HEARTBEAT, PeerFrame, append, compressed, encode};
 use crate::peer::sequence::Sequence;
+use crate::peer::wire::{LentWire, Wire};
 use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
 use replica::{Capabilities, TICK_MS};
 
@@ -94,6 +96,9 @@ struct State {
     may_be_quiet: AtomicBool,
     /// The time for which the peer was busy since the deadlines were last moved.
     busy_ms: AtomicU64,
+    /// Whether the connection has gone quiet. The lane's task must then send the next frame, and resume the heartbeats.
+    is_quiet: AtomicBool,
+    wire: LentWire,
 }
 
 impl State {
@@ -107,6 +112,15 @@ impl State {
         let queued_bytes = self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         debug_assert!(queued_bytes >= bytes, "a frame is counted before it is queued, and released once");
     }
+}
+
+/// What has become of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sent {
+    Written,
+    /// It is queued, or dropped for lack of a connection.
+    Queued,
+    NoRoom,
 }
 
 /// The sending end of a lane's queue.
@@ -147,32 +161,43 @@ impl LaneSender {
         self.state.is_remote.load(Ordering::Relaxed)
     }
 
-    /// Queues a frame to be sent after `delay`, and returns whether there was room. Without a connection it is dropped
-    /// at once.
-    pub(super) fn send(&self, frame: Outgoing, delay: Duration) -> bool {
+    /// Writes a frame of a worker's turn at once, if the connection is idle. Otherwise as [`LaneSender::queue`].
+    pub(super) fn write_or_queue(&self, frame: Outgoing, delay: Duration) -> Sent {
+        // Frames to another zone wait for each other, to be compressed together.
+        let is_due = delay.is_zero() && !self.is_remote() && self.lane == Lane::Requests;
+        let is_next = || self.queued_bytes() == 0 && !self.state.is_quiet.load(Ordering::Relaxed);
+        if is_due && self.state.wire.try_write(&frame.bytes, frame.messages, is_next) {
+            self.state.is_in_use.store(true, Ordering::Relaxed);
+            return Sent::Written;
+        }
+        self.queue(frame, delay)
+    }
+
+    /// Queues a frame to be sent after `delay`. Without a connection it is dropped at once.
+    pub(super) fn queue(&self, frame: Outgoing, delay: Duration) -> Sent {
         let Outgoing { bytes, messages, timeout_ms, is_gossip, is_asynchronous } = frame;
         let can_linger = is_asynchronous && self.is_remote();
         let len = bytes.len() + FRAME_OVERHEAD_BYTES;
         if !self.is_up() {
-            return true;
+            return Sent::Queued;
         }
         if messages > 0 {
             self.state.is_in_use.store(true, Ordering::Relaxed);
         }
         // Gossip is exempt from the byte limit: a silent node is considered down.
         if !is_gossip && self.state.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
-            return false;
+            return Sent::NoRoom;
         }
         self.state.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
         // The caller waits a little longer than its stated timeout, to allow for the round trip.
         let requested = timeout_ms.map_or(Duration::MAX, |ms| Duration::from_millis((ms / 4).max(2 * TICK_MS)));
         let deadline = due + requested.min(self.lane.max_wait());
-        let fits = self.queue.try_send(QueuedFrame { due, deadline, messages, can_linger, bytes }).is_ok();
-        if !fits {
+        if self.queue.try_send(QueuedFrame { due, deadline, messages, can_linger, bytes }).is_err() {
             self.state.release(len);
+            return Sent::NoRoom;
         }
-        fits
+        Sent::Queued
     }
 
     /// Returns the queued bytes, including per-frame overhead.
@@ -187,6 +212,17 @@ pub(crate) struct LaneQueue {
     queue: Receiver<QueuedFrame>,
     pending: PendingFrames,
     state: Arc<State>,
+}
+
+/// The reason that a lane's task has woken.
+enum PumpEvent {
+    /// It has read the receiver's reports.
+    Read(std::io::Result<usize>),
+    Heartbeat,
+    /// There may be something to write.
+    Work,
+    /// The sending end of the queue was dropped.
+    Closed,
 }
 
 /// A lane that is not connected yet.
@@ -219,71 +255,86 @@ impl LaneQueue {
     }
 
     /// Writes queued frames in batches, as far as credit allows, until the queue or the connection closes. The caller
-    /// then drops the rest with [`LaneQueue::set_connected`].
+    /// then drops the rest with [`LaneQueue::set_connected`]. `socket` is a second handle of an unencrypted stream.
     pub(crate) async fn pump(
         &mut self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        mut sequence: Sequence,
+        socket: Option<TcpStream>,
+        sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
+        let state = Arc::clone(&self.state);
+        let has_heartbeats = sequence.has_heartbeats();
+        let mut wire = Wire::new(sequence, SendWindow::new(self.lane, has_heartbeats), socket);
         let mut turn = Vec::new();
-        let mut out = Vec::new();
         let mut reports = [0; 64];
-        let mut window = SendWindow::new(self.lane, sequence.has_heartbeats());
         let mut beats = aligned_interval(HEARTBEAT_TIME);
         let mut silent_beats = 0;
         let mut ready_at = None;
         let mut idle_beats = 0;
         let mut is_quiet = false;
         loop {
-            tokio::select! {
+            state.is_quiet.store(is_quiet, Ordering::Relaxed);
+            state.wire.lend(wire);
+            let event = tokio::select! {
                 // Read first: only then is it known whether the peer is silent.
                 biased;
-                read = stream.read(&mut reports) => match read? {
+                read = stream.read(&mut reports) => PumpEvent::Read(read),
+                _ = beats.tick(), if has_heartbeats && !is_quiet => PumpEvent::Heartbeat,
+                () = async { sleep_until(ready_at.unwrap_or_else(Instant::now)).await }, if ready_at.is_some() => {
+                    PumpEvent::Work
+                }
+                taken = self.queue.recv_many(&mut turn, 256) => {
+                    if taken == 0 { PumpEvent::Closed } else { PumpEvent::Work }
+                }
+                () = state.wire.needs_task.notified() => PumpEvent::Work,
+            };
+            wire = state.wire.take_back()?;
+            let Wire { sequence, window, out, has_sent, .. } = &mut *wire;
+
+            match event {
+                PumpEvent::Read(read) => match read? {
                     0 => return Err(std::io::ErrorKind::ConnectionReset.into()),
                     read => {
                         silent_beats = 0;
                         window.receive(&reports[..read])?;
                     }
                 },
-                _ = beats.tick(), if sequence.has_heartbeats() && !is_quiet => {
+                PumpEvent::Heartbeat => {
                     silent_beats += 1;
-                    idle_beats += 1;
+                    idle_beats = if std::mem::take(has_sent) { 1 } else { idle_beats + 1 };
                     if silent_beats > MISSED_HEARTBEATS {
                         return Err(std::io::ErrorKind::TimedOut.into());
                     }
                     // Only after the peer has been heard, so that a lost frame still ends the connection.
                     let is_idle = idle_beats > 2 && silent_beats == 1;
-                    is_quiet = is_idle && self.state.has(&self.state.may_be_quiet, Capabilities::QUIET);
+                    is_quiet = is_idle && state.has(&state.may_be_quiet, Capabilities::QUIET);
                     let frame = if is_quiet { encode(&PeerFrame::Quiet) } else { HEARTBEAT.to_vec() };
-                    append(&mut out, &frame, &mut sequence);
+                    append(out, &frame, sequence);
                 }
-                () = async { sleep_until(ready_at.unwrap_or_else(Instant::now)).await }, if ready_at.is_some() => {}
-                taken = self.queue.recv_many(&mut turn, 256) => {
-                    if taken == 0 {
-                        return Ok(());
-                    }
-                }
+                PumpEvent::Work => {}
+                PumpEvent::Closed => return Ok(()),
             }
+
             // The frames that are added next have not waited for that time.
-            if self.state.busy_ms.load(Ordering::Relaxed) > 0 {
-                self.pending.postpone(Duration::from_millis(self.state.busy_ms.swap(0, Ordering::Relaxed)));
+            if state.busy_ms.load(Ordering::Relaxed) > 0 {
+                self.pending.postpone(Duration::from_millis(state.busy_ms.swap(0, Ordering::Relaxed)));
             }
             self.pending.add(turn.drain(..));
             ready_at = loop {
-                let bytes = match self.next_frame(&mut window, counters) {
+                let bytes = match self.next_frame(window, counters) {
                     Ok(bytes) => bytes,
                     Err(ready_at) => break ready_at,
                 };
-                idle_beats = 0;
+                *has_sent = true;
                 is_quiet = false;
-                append(&mut out, &bytes, &mut sequence);
+                append(out, &bytes, sequence);
                 if out.len() > WRITE_BYTES {
-                    stream.write_all(&out).await?;
+                    stream.write_all(out).await?;
                     out.clear();
                 }
             };
-            stream.write_all(&out).await?;
+            stream.write_all(out).await?;
             stream.flush().await?;
             out.clear();
         }

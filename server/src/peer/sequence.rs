@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use replica::Capabilities;
+use replica::{Capabilities, NodeId};
 
 use crate::peer::transit::Transit;
 
@@ -17,6 +17,9 @@ pub(crate) struct Sequence {
     salt: Option<u64>,
     position: u64,
     has_heartbeats: bool,
+    has_short_headers: bool,
+    /// The node that writes the frames, which its compact bundles do not name.
+    pub(crate) sender: Option<NodeId>,
     /// Measures transit times, if frames carry their send time.
     transit: Option<Transit>,
     /// The time without a byte after which a read fails.
@@ -28,7 +31,9 @@ impl Sequence {
     pub(crate) fn new(salt: u64, theirs: Capabilities) -> Self {
         let salt = theirs.has(Capabilities::NUMBERED_FRAMES).then_some(salt);
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
-        Self { salt, position: 0, has_heartbeats: theirs.has(Capabilities::WATCHED), transit, silence_limit: None }
+        let has_heartbeats = theirs.has(Capabilities::WATCHED);
+        let has_short_headers = has_heartbeats && transit.is_some() && theirs.has(Capabilities::COMPACT_FRAMES);
+        Self { salt, position: 0, has_heartbeats, has_short_headers, sender: None, transit, silence_limit: None }
     }
 
     /// Creates the sequence for the handshake, which is not numbered.
@@ -39,6 +44,11 @@ impl Sequence {
     /// Returns whether both ends send heartbeats and frame headers have their own checksums.
     pub(crate) fn has_heartbeats(&self) -> bool {
         self.has_heartbeats
+    }
+
+    /// Returns whether small frames have the short header.
+    pub(super) fn has_short_headers(&self) -> bool {
+        self.has_short_headers
     }
 
     /// Returns the transit timer, if frames carry their send time.

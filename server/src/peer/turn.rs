@@ -1,7 +1,7 @@
 //! Packs the messages of a worker's turn into few frames. Each frame costs an allocation, three checksums, a slot in two
 //! queues and several readings of the clock.
 
-use replica::{Capabilities, Message};
+use replica::{Capabilities, Message, NodeId};
 
 use crate::peer::frame::{INITIAL_BYTES, PeerFrame, TURN_MESSAGES, add, begin, end};
 use crate::peer::lane::{BULK_BYTES, Lane, Outgoing};
@@ -42,6 +42,14 @@ pub(super) fn pack<'m>(
         send(lane, Outgoing::alone(bytes, &message));
     }
     shared.filter(|frame| frame.messages > 0).into_iter().for_each(|frame| send(Lane::Requests, frame.finished()));
+}
+
+/// Encodes a turn in the compact form, if it has only one small bundle.
+#[inline]
+pub(super) fn pack_compact(messages: &[Message], sender: NodeId) -> Option<Outgoing> {
+    let [message @ Message::Bundle(bundle)] = messages else { return None };
+    let bytes = bundle.to_compact(sender, begin(&PeerFrame::CompactBundle, INITIAL_BYTES))?;
+    Some(Outgoing::alone(bytes, message))
 }
 
 /// The encoded variant [`PeerFrame::Core`], which a message follows.

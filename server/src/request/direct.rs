@@ -4,6 +4,7 @@
 //! Each command takes the lock anew. Holding it across a pipeline would save about 1%, and keep other workers waiting.
 
 pub(crate) mod own_copy;
+mod prefetch;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,6 +25,8 @@ use crate::node::used_keys::UsedKeys;
 use crate::node::worker_clock::WorkerClock;
 use crate::request::direct::own_copy::OwnCopy;
 use crate::request::session::{LastEvent, Mode, Session};
+
+pub(crate) use prefetch::NextKeys;
 
 /// The keys that some work needs.
 #[derive(Clone, Copy)]

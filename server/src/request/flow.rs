@@ -7,7 +7,7 @@ use replica::{Answer, Failure, Operation, Request};
 
 use crate::node::Node;
 use crate::request::short::Short;
-use crate::resp::Reply;
+use crate::resp::{Elements, Reply};
 
 /// The work on more cells or elements than this is done on another thread.
 pub(crate) const LARGE_CELLS: usize = 32_768;
@@ -16,6 +16,8 @@ pub(crate) const LARGE_CELLS: usize = 32_768;
 pub(crate) enum Step {
     /// Send this reply.
     Reply(Reply),
+    /// Send this collection. Whatever looks at the reply of a step [expands](Step::expanded) this first.
+    Elements(Elements),
     /// Send several replies, such as one per channel of `SUBSCRIBE`.
     Replies(Vec<Reply>),
     /// Send requests to the replicas, then continue with their answers, in request order.
@@ -29,12 +31,17 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Replaces a [`Step::Short`] with a [`Step::Ask`].
+    /// Replaces a [`Step::Short`] with a [`Step::Ask`], and [`Step::Elements`] with a [`Step::Reply`].
     #[inline]
     pub(crate) fn expanded(self) -> Self {
-        let Step::Short(request, short) = self else { return self };
-        let finish = short.into_finish(&request);
-        Step::Ask(vec![*request], finish)
+        match self {
+            Step::Short(request, short) => {
+                let finish = short.into_finish(&request);
+                Step::Ask(vec![*request], finish)
+            }
+            Step::Elements(elements) => Step::Reply(elements.into_reply()),
+            other => other,
+        }
     }
 
     /// Returns a step that sends one request and continues with its answer.
@@ -86,6 +93,7 @@ impl Step {
     pub(crate) fn map_reply(self, change: impl FnOnce(Reply) -> Reply + 'static) -> Self {
         match self {
             Step::Reply(reply) => Step::Reply(change(reply)),
+            Step::Elements(elements) => Step::Reply(change(elements.into_reply())),
             Step::Wait(future) => Step::Wait(Box::pin(async move { change(future.await) })),
             other => other.map_next(|next, _| next.map_reply(change)),
         }
@@ -149,7 +157,7 @@ impl Step {
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
         match self {
-            Step::Reply(_) | Step::Replies(_) => false,
+            Step::Reply(_) | Step::Elements(_) | Step::Replies(_) => false,
             Step::Short(_, short) => !short.is_write(),
             _ => !self.asks_only(|operation| matches!(operation, Operation::Write(_))),
         }
@@ -159,6 +167,7 @@ impl Step {
     pub(crate) fn then(self, next: impl FnOnce(Reply, &Arc<Node>) -> Step + 'static) -> Self {
         match self {
             Step::Reply(reply) => Step::Ask(Vec::new(), Box::new(move |_, node| next(reply, node))),
+            Step::Elements(_) => self.expanded().then(next),
             // A step that waits or has several replies is never part of another command.
             other => other.map_next(|step, _| step.then(next)),
         }

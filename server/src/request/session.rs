@@ -1,5 +1,7 @@
 //! The state of a client connection: its user, options, subscriptions and transaction.
 
+mod portable;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,6 +23,8 @@ use crate::request::session_clock::Seen;
 use crate::request::snapshot::Snapshot;
 use crate::resp::{Protocol, Reply};
 use crate::telemetry::latency::Family;
+
+pub(crate) use portable::PortableSession;
 
 /// The state of one connection.
 pub struct Session {

@@ -62,7 +62,8 @@ impl Encoder<'_> {
         }
     }
 
-    fn bulk(&mut self, bytes: &[u8]) {
+    #[inline]
+    pub(super) fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(CRLF);
@@ -95,7 +96,8 @@ impl Encoder<'_> {
         self.out.extend_from_slice(CRLF);
     }
 
-    fn header(&mut self, kind: u8, count: usize) {
+    #[inline]
+    pub(super) fn header(&mut self, kind: u8, count: usize) {
         // A copy of a fixed length needs no call, and most lengths are small.
         let digit = |place: usize| b'0' + (count / place % 10) as u8;
         match count {

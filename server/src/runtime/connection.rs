@@ -24,7 +24,9 @@ mod confirmation;
 mod delays;
 mod execute;
 mod flush;
+mod lookahead;
 mod ordering;
+mod relocation;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -47,6 +49,7 @@ use crate::runtime::connection::buffers::MIN_READ_BYTES;
 use crate::runtime::connection::confirmation::Confirming;
 use crate::runtime::connection::delays::MoveTimeout;
 use crate::runtime::connection::flush::HeldReplies;
+use crate::runtime::connection::relocation::Left;
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
 
@@ -82,6 +85,12 @@ struct Connection {
     read_bytes: usize,
     /// The number of bytes of `input` already executed.
     consumed: usize,
+    /// The number of bytes that the client has sent before those of `input`. A *position* counts them too.
+    buffer_position: u64,
+    /// The keys of the commands before this position are prefetched.
+    prefetched_position: u64,
+    /// The number of reads since it has last looked for a better worker.
+    reads: u32,
     /// When the last input arrived. `None` if it queued behind a blocked command: its timeout starts when that ends.
     arrived_at: Option<Instant>,
     /// When the last input arrived, in any case. A lower bound for the next.
@@ -129,6 +138,9 @@ impl Connection {
             input: Vec::new(),
             read_bytes: MIN_READ_BYTES,
             consumed: 0,
+            buffer_position: 0,
+            prefetched_position: 0,
+            reads: 0,
             arrived_at: None,
             last_arrived_at: Instant::now(),
             reported_bytes: 0,
@@ -145,9 +157,9 @@ impl Connection {
         }
     }
 
-    /// Serves the client until the connection closes. Each round sends the ready replies, and then executes buffered
+    /// Serves the client until the connection closes or moves. Each round sends the ready replies, and then executes buffered
     /// commands or waits for an event.
-    async fn run(mut self, mut stream: impl Connected, mut messages: Messages) -> std::io::Result<()> {
+    async fn run<S: Connected>(mut self, stream: &mut S, messages: &mut Messages) -> std::io::Result<Left> {
         let mut drain = pin!(self.node.drain.reached(Stage::Draining));
         loop {
             if std::mem::take(&mut self.has_executed) {
@@ -185,11 +197,11 @@ impl Connection {
             self.report_buffers(out.len());
             if !out.is_empty() {
                 self.node.stats.count_output(out.len());
-                self.write(&mut stream, &out).await?;
+                self.write(stream, &out).await?;
             }
             self.outbox.reuse(out);
             if self.has_sent_last_reply() {
-                return stream.shutdown().await;
+                return stream.shutdown().await.map(|()| Left::Closed);
             }
 
             let can_start = self.can_start();
@@ -204,6 +216,11 @@ impl Connection {
             self.prepare_input();
             // Stop counting the written replies: the wait that follows may be long.
             self.report_buffers(0);
+            if S::CAN_DETACH
+                && let Some(left) = self.relocation()
+            {
+                return Ok(left);
+            }
             let room = self.input.capacity() - self.input.len();
             // Keep reading while a command is blocked, to notice a disconnect.
             let reads_ahead = !self.is_closing && self.outbox.is_blocked() && self.input.len() < READ_AHEAD_BYTES;
@@ -211,10 +228,10 @@ impl Connection {
             // Not biased: a client that receives many messages must still be read.
             tokio::select! {
                 message = messages.recv() => match message {
-                    Some(message) => self.push_messages(message, &mut messages),
-                    None => return Ok(()),
+                    Some(message) => self.push_messages(message, messages),
+                    None => return Ok(Left::Closed),
                 },
-                read = buffers::read(&mut stream, &mut self.input, self.last_arrived_at, self.worker.crowd()),
+                read = buffers::read(stream, &mut self.input, self.last_arrived_at, self.worker.crowd()),
                     if (can_start || reads_ahead) && !self.is_draining && !self.is_at_eof =>
                 {
                     let (bytes, arrived_at) = read?;
@@ -222,6 +239,7 @@ impl Connection {
                     self.last_arrived_at = arrived_at;
                     self.node.stats.count_input(bytes);
                     self.is_at_eof = bytes == 0;
+                    self.reads = self.reads.saturating_add(1);
                     self.adapt_read_size(bytes, room);
                     self.direct.own_copy.note_input();
                     self.run_commands();
@@ -242,6 +260,12 @@ impl Connection {
         let expects_no_reply = self.outbox.in_flight() == 0 || self.outbox.is_blocked();
         let has_ended = self.is_closing && self.unfinished.is_none() && expects_no_reply;
         is_all_sent && (has_ended || self.outbox.is_cut_off())
+    }
+
+    /// Returns the position of the next command.
+    #[inline]
+    fn position(&self) -> u64 {
+        self.buffer_position + self.consumed as u64
     }
 
     /// Returns whether another command may start.

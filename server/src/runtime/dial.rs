@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use replica::{Capabilities, Event, NodeId, View};
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -127,7 +128,7 @@ async fn run_lane(
     queue: &mut LaneQueue,
     node: &Arc<Node>,
 ) -> ControlFlow<(), Option<Instant>> {
-    let DialledNode { stream, node: to, capabilities, sequence, .. } = peer;
+    let DialledNode { stream, socket, node: to, capabilities, sequence, .. } = peer;
     let is_main_lane = queue.lane == Lane::Requests;
     // The lane is up first: it would drop the gossip that `linked` sends.
     queue.set_connected(Some(capabilities));
@@ -135,7 +136,7 @@ async fn run_lane(
         node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
     }
     let linked_at = Instant::now();
-    let result = queue.pump(stream, sequence, &node.peers.counters).await;
+    let result = queue.pump(stream, socket, sequence, &node.peers.counters).await;
     queue.set_connected(None);
     if is_main_lane {
         node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
@@ -170,6 +171,8 @@ pub(super) fn is_former_member(node: NodeId, view: &View) -> bool {
 /// The node that answered a dial, and the connection to it.
 pub(super) struct DialledNode {
     stream: Box<dyn Duplex>,
+    /// A second handle of an unencrypted connection for requests, through which workers write.
+    socket: Option<std::net::TcpStream>,
     pub(super) node: NodeId,
     /// Whether it has created or joined a cluster. If not, it may be about to join another.
     pub(super) is_member: bool,
@@ -185,6 +188,9 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
         let stream = TcpStream::connect(address).await?;
         configure_socket(&stream, &node.view())?;
         let tls = node.certificates.for_nodes();
+        let is_lent = tls.is_none() && lane == Lane::Requests;
+        // Without a file descriptor to spare, the lane's task writes all frames.
+        let socket = if is_lent { SockRef::from(&stream).try_clone().ok().map(Into::into) } else { None };
         let mut stream: Box<dyn Duplex> = match &tls {
             Some(tls) => tls.connect(stream).await?,
             None => Box::new(stream),
@@ -205,10 +211,10 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
         stream.flush().await?;
         let result = read_handshake(&mut stream).await;
         let (reply, more) = result.map_err(|why| explain_handshake_error(why, tls.is_some()))?;
-        Ok::<_, std::io::Error>((stream, reply, more, asked_ms))
+        Ok::<_, std::io::Error>((stream, socket, reply, more, asked_ms))
     };
     let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    let (stream, reply, more, asked_ms) = result.map_err(|why| Error::Join(address, why))?;
+    let (stream, socket, reply, more, asked_ms) = result.map_err(|why| Error::Join(address, why))?;
     let Welcome { versions, capabilities, cluster: theirs, node: other } = match reply {
         Reply::Welcome(welcome) => welcome,
         Reply::Refused(why) => return Err(Error::Refused(address, why)),
@@ -228,7 +234,7 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
     if let Ok(reading) = postcard::from_bytes(rest) {
         node.clock.hear(other, asked_ms, reading);
     }
-    Ok(DialledNode { stream, node: other, is_member: theirs.0.is_some(), capabilities, sequence, peer_address })
+    Ok(DialledNode { stream, socket, node: other, is_member: theirs.0.is_some(), capabilities, sequence, peer_address })
 }
 
 /// Adds a hint to a failed handshake: a TLS node closes a plain connection without a reply.

@@ -208,6 +208,7 @@ async fn serve_peer(peer: AcceptedPeer, node: &Arc<Node>) {
 async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -> std::io::Result<()> {
     let (stream, hello, mut sequence) = peer;
     let from = hello.node;
+    sequence.sender = Some(from);
     let credit = Credit::new(hello.lane);
     let (stream, writer) = tokio::io::split(stream);
     let reporter = Arc::clone(&credit);
@@ -340,7 +341,12 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         PeerFrame::Usage(news) => node.handle_usage_news(from, news),
         PeerFrame::Feed(news) => node.handle_feed_news(from, news),
         PeerFrame::Room(update) => node.handle_room_update(from, update),
-        PeerFrame::Faults(..) | PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet => {}
+        PeerFrame::Faults(..)
+        | PeerFrame::Core(_)
+        | PeerFrame::Turn
+        | PeerFrame::Compressed
+        | PeerFrame::CompactBundle
+        | PeerFrame::Quiet => {}
     }
     Ok(())
 }

@@ -232,11 +232,11 @@ impl Outbox {
 
     /// Appends the reply of a command that has ended while no other was in flight. Returns its place among the ready bytes.
     #[inline]
-    pub(super) fn append(&self, protocol: Protocol, reply: &Reply) -> Range<usize> {
+    pub(super) fn append(&self, encode: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
         debug_assert_eq!(self.in_flight(), 0, "replies stay in order");
         let ready = &mut *self.ready_replies.borrow_mut();
         let start = ready.len();
-        reply.encode(protocol, ready);
+        encode(ready);
         self.update_estimate(ready.len() - start);
         start..ready.len()
     }

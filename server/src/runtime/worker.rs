@@ -37,6 +37,7 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{FrameArrival, ToWorker, worker_of};
 use crate::node::shards::{AbortOnPanic, Shard, ShardGuard, Shards};
+use crate::os::thread::CpuMeter;
 use crate::peer::CreditGuard;
 use crate::request::call::{CrossSlot, names_of};
 use crate::request::direct::{Direct, WorkerContext};
@@ -109,6 +110,7 @@ pub struct Worker {
     /// Its part of the node's limits, as of the last tick.
     share: Share,
     ticks: u64,
+    cpu_meter: CpuMeter,
     /// The part of the node's busy time that the core knows of.
     reported_busy_ms: u64,
     /// The bytes that wait for the disk, as of the last event.
@@ -194,6 +196,7 @@ impl Worker {
             throttle,
             share,
             ticks: 0,
+            cpu_meter: CpuMeter::of_this_thread(),
             reported_busy_ms: 0,
             stand_in_bytes: 0,
             waiting_bytes: 0,
@@ -464,6 +467,10 @@ impl WorkerRef {
         let worker = self.0.borrow();
         let shard = worker.shard_for_read(request)?;
         shard.core.read_alone(worker.now_at(at), request, &shard.disk.store)
+    }
+
+    pub(crate) fn index(&self) -> usize {
+        self.0.borrow().index
     }
 
     /// Creates the direct route of a connection.

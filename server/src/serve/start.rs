@@ -19,6 +19,7 @@ use crate::http;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::slots::Slots;
 use crate::net::tls::Certificates;
+use crate::node::active_workers::ActiveWorkers;
 use crate::node::activity::Activity;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
@@ -152,6 +153,7 @@ impl Node {
             stop: Default::default(),
             drain: Default::default(),
             activity: Activity::new(inboxes.len()),
+            active_workers: ActiveWorkers::new(inboxes.len()),
             tasks: Default::default(),
             threads: Default::default(),
             clock: Default::default(),

@@ -53,7 +53,23 @@ impl Task {
     }
 
     fn spawn_thread<F: Future<Output = ()>>(self, body: impl FnOnce(Self) -> F + Send + 'static) -> Result<(), Error> {
-        let runtime = Builder::new_current_thread().enable_time().build().map_err(Error::Thread)?;
+        self.spawn_on(Builder::new_current_thread().enable_time(), body)
+    }
+
+    /// As [`Task::spawn_thread`], for a task with [timers](crate::os::ticks::Timer) that wake it only once. They take file descriptors.
+    fn spawn_ticking_thread<F: Future<Output = ()>>(
+        self,
+        body: impl FnOnce(Self) -> F + Send + 'static,
+    ) -> Result<(), Error> {
+        self.spawn_on(Builder::new_current_thread().enable_all(), body)
+    }
+
+    fn spawn_on<F: Future<Output = ()>>(
+        self,
+        runtime: &mut Builder,
+        body: impl FnOnce(Self) -> F + Send + 'static,
+    ) -> Result<(), Error> {
+        let runtime = runtime.build().map_err(Error::Thread)?;
         let thread = std::thread::Builder::new().name(self.name.to_owned());
         let (node, stopped) = (Arc::clone(&self.node), self.node.threads.stopped());
         let run = async move |task| {
@@ -90,14 +106,14 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
 pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(), Error> {
     if !node.options.is_in_memory() {
         storage::save_member_list(node);
-        Task::new("disk-space", node).spawn_thread(space::watch)?;
+        Task::new("disk-space", node).spawn_ticking_thread(space::watch)?;
         Task::new("reclaim", node).spawn_thread(space::reclaim)?;
         Task::new("snapshots", node).spawn_thread(snapshots::run)?;
         Task::new("node-file", node).spawn_thread(move |task| storage::save_node_file(task, needs_bootstrap))?;
     }
-    Task::new("slot-moves", node).spawn_thread(slots::run)?;
+    Task::new("slot-moves", node).spawn_ticking_thread(slots::run)?;
     Task::new("feeds", node).spawn_thread(feeds::run)?;
-    Task::new("conflicts", node).spawn_thread(conflicts::run)?;
+    Task::new("conflicts", node).spawn_ticking_thread(conflicts::run)?;
     Task::new("file-scrub", node).spawn_thread(storage::scrub_files)?;
     if node.options.sync.sync_keys.is_some() {
         Task::new("sync-keys", node).spawn_thread(credentials::fetch_keys)?;

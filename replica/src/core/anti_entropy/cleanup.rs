@@ -3,11 +3,13 @@
 use crate::core::{Core, TICKS_PER_ROUND, TurnState};
 use crate::id::{Incarnation, PartitionId};
 use crate::layout::View;
-use crate::partition::Partition;
-use crate::partition::{Changed, Watcher};
+use crate::partition::{Changed, Partition, Watcher};
 
 /// The most logs that a tick truncates, or prunes outside their rounds.
 const LOGS_PER_TICK: usize = 8;
+/// The most that a core's logs keep in full buffers, and the part of its table's limit.
+const MAX_LOG_BUFFER_BYTES: usize = 32 * 1024 * 1024;
+const LOG_BUFFER_DIVISOR: usize = 8;
 
 impl Core {
     /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
@@ -71,9 +73,17 @@ impl Core {
         if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
             self.truncate_logs(turn);
         }
+        // The partitions that are written share the memory for buffers. A checkpoint empties those of all others.
+        let all_buffer_bytes = MAX_LOG_BUFFER_BYTES.min(self.table.get_mut().limit_bytes() / LOG_BUFFER_DIVISOR);
+        let written = changed.filter(|id| self.partitions.get(*id).is_some_and(Partition::has_buffered_log));
+        let buffer_bytes = all_buffer_bytes / written.count().max(1);
+        let may_refill = !self.output.is_collecting();
         for partition in changed {
             if let Some(local) = self.partitions.get_mut_unwatched(partition) {
                 local.reset_pruning_pace();
+                if may_refill {
+                    local.limit_log_buffers(buffer_bytes);
+                }
             }
         }
     }

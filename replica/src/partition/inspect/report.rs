@@ -46,7 +46,7 @@ impl Partition {
             }
         }
         report.metadata_bytes = metadata as u64;
-        report.log_entries = self.log.buffered().count() as u64;
+        report.log_entries = self.log.buffered.count();
         let prefix = DotTable::Log.prefix(self.id);
         txn.scan(&prefix, &prefix, &mut |_, _| {
             report.log_entries += 1;

@@ -261,6 +261,21 @@ impl Node {
         }
     }
 
+    /// Returns the likely slot or child of a path, judged by the heads alone.
+    #[inline]
+    pub(super) fn estimate_place(&self, path: &[u8]) -> usize {
+        let head = Path::whole(path).head_at((self.prefix_len as usize).min(path.len()));
+        self.slots.partition_point(|slot| slot.head < head)
+    }
+
+    /// Reads the first two cache lines of a slot's record, and the common prefix.
+    #[inline]
+    pub(super) fn touch_record(&self, index: usize) {
+        let (Some(first), Some(slot)) = (self.slots.first(), self.slots.get(index)) else { return };
+        let at = usize::from(slot.at);
+        std::hint::black_box([first.at.into(), at, at + 64].map(|at| self.buffer.0.get(at).copied()));
+    }
+
     /// Searches the slots that have the head of the one at `low`. They are usually the cells of one key.
     fn search_among_equal_heads(&self, mut low: usize, path: &[u8]) -> Result<usize, usize> {
         let head = self.slots[low].head;

@@ -14,7 +14,7 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{Indexes, add_integer, read_kind, read_slice, read_value, write};
+use crate::command::requests::{Indexes, Listing, add_integer, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -164,26 +164,20 @@ fn hdel(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     remove_members(arguments, via, node, CellKind::Field)
 }
 
-fn with_all<T: 'static>(
-    arguments: &Arguments<'_>,
-    via: Via<'_>,
-    node: &Node,
-    item: fn(&[u8], &[u8]) -> T,
-    reply: fn(Vec<T>) -> Reply,
-) -> Step {
-    read_slice(via, node, arguments.get(1), CellKind::Field, Indexes::ALL, item, reply)
+fn list_all(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, listing: Listing) -> Step {
+    read_slice(via, node, arguments.get(1), CellKind::Field, Indexes::ALL, listing)
 }
 
 fn hgetall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, |field, value| (Reply::copied(field), Reply::copied(value)), Reply::Map)
+    list_all(arguments, via, node, Listing::Pairs)
 }
 
 fn hkeys(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, |field, _| Reply::copied(field), Reply::Array)
+    list_all(arguments, via, node, Listing::Names)
 }
 
 fn hvals(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_all(arguments, via, node, |_, value| Reply::copied(value), Reply::Array)
+    list_all(arguments, via, node, Listing::Values)
 }
 
 fn hlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -11,7 +11,7 @@ use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::limits::check_name;
 use crate::command::requests::read_kind;
-use crate::command::requests::{Indexes, read_slice};
+use crate::command::requests::{Indexes, Listing, read_slice};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -295,15 +295,7 @@ fn lrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    read_slice(
-        via,
-        node,
-        arguments.get(1),
-        CellKind::Item,
-        Indexes { from, to },
-        |_, element| Reply::copied(element),
-        Reply::Array,
-    )
+    read_slice(via, node, arguments.get(1), CellKind::Item, Indexes { from, to }, Listing::Values)
 }
 
 fn element_replies(found: &replica::Found) -> Vec<Reply> {

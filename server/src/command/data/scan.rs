@@ -10,8 +10,8 @@ use std::sync::Arc;
 use replica::{ByteString, CellKind, Exposure, Found, Operation, Read};
 
 use crate::cold;
-use crate::command::data::sets::SMALL_INTEGERS;
 use crate::command::limits::check_pattern;
+use crate::command::requests::Listing;
 use crate::command::requests::{read_first, read_then, request_with, values_only};
 use crate::glob;
 use crate::keyspace::cursors::Foreign;
@@ -131,7 +131,7 @@ fn are_integers(page: &Page, of: Collection) -> bool {
 }
 
 fn max_small_items(page: &Page, of: Collection) -> usize {
-    if are_integers(page, of) { SMALL_INTEGERS } else { SMALL_ITEMS }
+    if are_integers(page, of) { Listing::SMALL_INTEGERS } else { SMALL_ITEMS }
 }
 
 /// Orders a whole small collection: a sorted set by score, and a set of integers by value. Ties stay in name order.

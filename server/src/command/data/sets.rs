@@ -12,7 +12,7 @@ use crate::acl::Access;
 use crate::command::data::operands::{self, members_of};
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{Indexes, RequestOptions, read_kind, read_slice, read_value, write};
+use crate::command::requests::{Indexes, Listing, RequestOptions, read_kind, read_slice, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -111,27 +111,7 @@ pub(super) fn remove_members(arguments: &Arguments<'_>, via: Via<'_>, node: &Nod
 }
 
 fn smembers(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    read_slice(
-        via,
-        node,
-        arguments.get(1),
-        CellKind::Member,
-        Indexes::ALL,
-        |member, _| Reply::copied(member),
-        set_reply,
-    )
-}
-
-/// Redis keeps a set of up to this many integers in their order.
-pub(super) const SMALL_INTEGERS: usize = 512;
-
-/// Replies with members. A small set of integers is in ascending order, because programs rely on that.
-fn set_reply(mut members: Vec<Reply>) -> Reply {
-    let integer = |member: &Reply| if let Reply::Bulk(name) = member { reading::parse_integer(name) } else { None };
-    if members.len() <= SMALL_INTEGERS && members.iter().all(|member| integer(member).is_some()) {
-        crate::cold::sort_by(&mut members, &|one, other| integer(one).cmp(&integer(other)));
-    }
-    Reply::Set(members)
+    read_slice(via, node, arguments.get(1), CellKind::Member, Indexes::ALL, Listing::Members)
 }
 
 fn is_member(cell: Option<&CellState>) -> Reply {
@@ -369,7 +349,9 @@ fn read_combined(
 
 fn reply_with(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, op: SetOp) -> Step {
     let sources: Vec<&[u8]> = arguments.skip(1).collect();
-    read_combined(&sources, op, via, node, |members| set_reply(members.into_iter().map(Reply::copied).collect()))
+    read_combined(&sources, op, via, node, |members| {
+        Listing::Members.reply(members.into_iter().map(Reply::copied).collect())
+    })
 }
 
 fn sinter(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, CellId, CellKind, Exposure, Failure, Found, Keys, Namespace, Operation, Read, Request};
+use crdt::reading::parse_integer;
+use replica::{
+    Answer, CellId, CellKind, Exposure, Failure, Found, Keys, Namespace, Operation, Read, Request, StoreError,
+};
 
 use crate::command::direct;
 use crate::command::execute::execute_command;
@@ -17,7 +20,7 @@ use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
 use crate::request::short::{Short, ValueReply};
 use crate::request::via::Via;
-use crate::resp::Reply;
+use crate::resp::{Collection, Elements, Reply};
 
 /// Above this encoded size, the reply to a read is built on another thread.
 const LARGE_REPLY_BYTES: usize = 1024 * 1024;
@@ -246,41 +249,108 @@ impl Indexes {
     pub(crate) const ALL: Self = Self { from: 0, to: -1 };
 }
 
-/// Reads the cells between two indexes of a collection that must have type `kind`. `item` gets the name and the value of each.
-pub(crate) fn read_slice<T: 'static>(
+/// The parts of a collection's cells that a reply has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listing {
+    Names,
+    Values,
+    /// A map from the names to the values.
+    Pairs,
+    /// A set of the names. A few integers are in ascending order, because programs rely on that.
+    Members,
+}
+
+impl Listing {
+    /// Redis keeps a set of up to this many integers sorted.
+    pub(crate) const SMALL_INTEGERS: usize = 512;
+
+    #[inline]
+    fn add(self, name: &[u8], value: &[u8], mut push: impl FnMut(&[u8])) {
+        if self != Self::Values {
+            push(name);
+        }
+        if matches!(self, Self::Values | Self::Pairs) {
+            push(value);
+        }
+    }
+
+    fn collection(self) -> Collection {
+        match self {
+            Self::Names | Self::Values => Collection::Array,
+            Self::Pairs => Collection::Map,
+            Self::Members => Collection::Set,
+        }
+    }
+
+    /// Returns the reply with these elements.
+    pub(crate) fn reply(self, mut elements: Vec<Reply>) -> Reply {
+        let integer = |member: &Reply| if let Reply::Bulk(name) = member { parse_integer(name) } else { None };
+        let is_small_set = self == Self::Members && elements.len() <= Self::SMALL_INTEGERS;
+        if is_small_set && elements.iter().all(|member| integer(member).is_some()) {
+            crate::cold::sort_by(&mut elements, &|one, other| integer(one).cmp(&integer(other)));
+        }
+        self.collection().of(elements)
+    }
+}
+
+/// Reads the cells between two indexes of a collection that must have type `kind`.
+pub(crate) fn read_slice(
     via: Via<'_>,
     node: &Node,
     key: &[u8],
     kind: CellKind,
     Indexes { from, to }: Indexes,
-    item: fn(&[u8], &[u8]) -> T,
-    reply: fn(Vec<T>) -> Reply,
+    listing: Listing,
 ) -> Step {
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
     let database = via.database();
-    let finish = move |own_kind: Option<CellKind>, items| {
-        if own_kind.is_none_or(|own| own == kind) { reply(items) } else { Reply::wrong_type() }
-    };
-    let on_keys = |keys: &Keys<'_, '_>| {
-        let mut items = Vec::with_capacity(USUAL_ITEMS);
-        let own_kind = keys.slice(key, kind, (from, to), &mut |name, value| items.push(item(name, value)))?;
+    let visit_cells = |keys: &Keys<'_, '_>, visit: &mut dyn FnMut(&[u8], &[u8])| {
+        let own_kind = keys.slice(key, kind, (from, to), visit)?;
         count_read(own_kind.is_some(), database, key, node);
-        Ok(finish(own_kind, items))
+        Ok::<_, StoreError>(own_kind.is_none_or(|own| own == kind))
     };
+    let build = |keys: &Keys<'_, '_>| {
+        let mut items = Vec::with_capacity(USUAL_ITEMS);
+        let has_kind =
+            visit_cells(keys, &mut |name, value| listing.add(name, value, |it| items.push(Reply::copied(it))))?;
+        Ok(if has_kind { listing.reply(items) } else { Reply::wrong_type() })
+    };
+    let stream = |keys: &Keys<'_, '_>| {
+        let mut elements = Elements::new(listing.collection());
+        let mut needs_sorting = listing == Listing::Members;
+        let has_kind = visit_cells(keys, &mut |name, value| {
+            needs_sorting = needs_sorting && parse_integer(name).is_some();
+            listing.add(name, value, |element| elements.push(element));
+        })?;
+        Ok(if !has_kind {
+            Reply::wrong_type().into()
+        } else if needs_sorting {
+            listing.reply(elements.into_list()).into()
+        } else {
+            Step::Elements(elements)
+        })
+    };
+
     let session = match via {
-        Via::Call(call) => return call.run(node, &|keys| Ok(on_keys(keys)?)),
+        Via::Call(call) => return call.run(node, &|keys| build(keys)),
         Via::Session(session) => session,
     };
-    if let Some(outcome) = direct::read(session, node, key, Exposure::Values, on_keys) {
-        return outcome.unwrap_or_else(|failure| refusal_of(&failure, node)).into();
+    if let Some(outcome) = direct::read(session, node, key, Exposure::Values, stream) {
+        return outcome.unwrap_or_else(|failure| refusal_of(&failure, node).into());
     }
     let read = if (from, to) == (0, -1) { Read::All } else { Read::Slice { kind, from, to } };
     send_read(values_only(request(session, node, key, Operation::Read(read))), node, move |found| {
-        let items =
-            found.of(kind).map(|(name, cell)| item(name, &crdt::reading::winner(&cell.live).unwrap_or_default()));
-        finish(found.kind, items.collect())
+        if found.kind.is_some_and(|own| own != kind) {
+            return Reply::wrong_type();
+        }
+        let mut items = Vec::new();
+        for (name, cell) in found.of(kind) {
+            let value = crdt::reading::winner(&cell.live).unwrap_or_default();
+            listing.add(name, &value, |element| items.push(Reply::copied(element)));
+        }
+        listing.reply(items)
     })
 }
 

@@ -17,7 +17,7 @@ use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::TLS_TIMEOUT;
 use crate::node::Node;
 use crate::request::session::Session;
-use crate::runtime::connection::Connection;
+use crate::runtime::connection::relocation;
 use crate::runtime::worker::WorkerRef;
 
 /// The TCP keepalive time, as in Redis.
@@ -31,6 +31,11 @@ pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<No
             let path = node.options.unixsocket.as_deref().unwrap_or(Path::new("")).display().to_string();
             let address = format!("{}:0", path.replace(|it: char| it.is_whitespace() || it.is_control(), "_"));
             serve(stream, address.clone(), address, worker, node).await;
+        }
+        Accepted::Relocated(connection) => {
+            if let Err(why) = relocation::adopt(connection, worker, node).await {
+                tracing::warn!("a connection could not move to another worker: {why}");
+            }
         }
         Accepted::Own(stream) => {
             let (mut session, messages) = Session::new(&node, "rdb-file:0".to_owned(), String::new());
@@ -85,13 +90,7 @@ async fn serve_session(
     let client = Arc::clone(&session.client);
     client.note_socket(stream.socket().map(TcpStream::as_raw_fd));
     node.clients.enter(&client);
-    let result = tokio::select! {
-        result = Connection::new(worker, Arc::clone(&node), session).run(stream, messages) => result,
-        () = client.kill.notified() => Ok(()),
-    };
-    if let Err(why) = result {
-        tracing::debug!("connection {id} ended: {why}");
-    }
+    relocation::serve_anywhere(stream, session, messages, worker, Arc::clone(&node)).await;
     node.clients.leave(id);
     node.pubsub.forget(id);
     node.share_subscriptions();

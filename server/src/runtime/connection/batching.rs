@@ -11,12 +11,10 @@ use crate::resp::Reply;
 use crate::runtime::batch::{Batches, Rest, SentBatch};
 use crate::runtime::connection::Connection;
 
-/// A connection's state of batching. A *position* counts the bytes of all its input.
+/// A connection's state of batching.
 #[derive(Default)]
 pub(super) struct Batching {
     pub(super) in_flight: Rc<Batches>,
-    /// The position of the start of the input buffer.
-    pub(super) buffer_position: u64,
     /// The commands before this position execute one by one.
     first_position: u64,
     /// The replies of commands that have failed in a batch, by position.
@@ -37,11 +35,6 @@ pub(super) enum Batched {
 }
 
 impl Connection {
-    #[inline]
-    fn position(&self) -> u64 {
-        self.batching.buffer_position + self.consumed as u64
-    }
-
     /// Drops the commands that a batch which ran alone has answered, and takes its failures.
     #[inline]
     pub(super) fn take_rest_of_batch(&mut self) {
@@ -76,7 +69,7 @@ impl Connection {
         let batched = self.batch_from_here();
         // The commands behind it would mostly fail in the same way, each after a scan of the next.
         if batched == Batched::No {
-            self.batching.first_position = self.batching.buffer_position + self.input.len() as u64;
+            self.batching.first_position = self.buffer_position + self.input.len() as u64;
         }
         batched
     }

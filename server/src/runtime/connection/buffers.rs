@@ -55,7 +55,7 @@ impl Connection {
     /// Drops the executed input, and makes room for the next read.
     pub(super) fn prepare_input(&mut self) {
         self.input.drain(..self.consumed);
-        self.batching.buffer_position += self.consumed as u64;
+        self.buffer_position += self.consumed as u64;
         self.consumed = 0;
         if self.input.is_empty() && self.input.capacity() > 2 * MAX_READ_BYTES {
             // Free a large buffer.

@@ -144,7 +144,7 @@ impl Connection {
             self.outbox.has_reads.set(true);
         }
         match step {
-            Step::Reply(_) | Step::Replies(_) => {}
+            Step::Reply(_) | Step::Elements(_) | Step::Replies(_) => {}
             Step::Short(request, _) => own_copy.note_request(request.partition),
             // Later commands wait for one with further rounds, which `ordering` has decided by now.
             Step::Ask(requests, _) if !requests.is_empty() && !self.outbox.holds_later_commands() => {

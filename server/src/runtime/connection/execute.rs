@@ -57,6 +57,7 @@ impl Connection {
                     if self.must_confirm(len) {
                         break;
                     }
+                    self.look_ahead(len);
                     self.execute(len, late_from);
                     self.consumed += len;
                 }
@@ -117,28 +118,32 @@ impl Connection {
 
         // HELLO is answered in the protocol it has chosen.
         let Session { protocol, family, stats_index, .. } = self.session;
+        let ends_here = is_first && self.session.continuation.is_none();
+        let mut end = |replies: &[Reply], encode: &dyn Fn(&mut Vec<u8>)| {
+            let ended_at = Instant::now();
+            let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(began) };
+            ended.record(|| slow_log_text(&arguments), replies, &self.session.client, &self.node);
+            self.outbox.ended_at.set(Some(ended_at));
+            if is_heard {
+                let place = self.outbox.append(encode);
+                if effect.awaits_flush {
+                    self.held_replies.ready.push(ReadyReply { place, protocol, has_written: effect.has_written });
+                }
+            }
+        };
         match step {
             // The command has ended and no reply is ahead of it, so it needs no slot. A large reply takes one to be
             // encoded on another thread, unless it must be held for a flush.
-            Step::Reply(reply)
-                if is_first && self.session.continuation.is_none() && (effect.awaits_flush || !is_large(&reply)) =>
-            {
+            Step::Reply(reply) if ends_here && (effect.awaits_flush || !is_large(&reply)) => {
                 // The reply to a write was checked before the write committed.
                 let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
-                let what = || slow_log_text(&arguments);
-                let ended_at = Instant::now();
-                let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(began) };
-                ended.record(what, &reply, &self.session.client, &self.node);
-                self.outbox.ended_at.set(Some(ended_at));
-                if is_heard {
-                    let place = self.outbox.append(protocol, &reply[0]);
-                    if effect.awaits_flush {
-                        self.held_replies.ready.push(ReadyReply { place, protocol, has_written: effect.has_written });
-                    }
-                }
+                end(&reply, &|out| reply[0].encode(protocol, out));
             }
+            // The read of its elements was checked against the same limit.
+            Step::Elements(elements) if ends_here => end(&[], &|out| elements.encode(protocol, out)),
             // The reply comes later, or waits behind others.
             step => {
+                let step = if matches!(step, Step::Elements(_)) { step.expanded() } else { step };
                 if is_first && !decides_early {
                     self.decide_order(&arguments, len);
                 }

@@ -149,6 +149,7 @@ impl WorkerRef {
                 self.accept(UnixStream::from_std(stream).map(Accepted::Unix), Some(permit), serve)
             }
             ToWorker::AcceptOwn(stream) => self.accept(UnixStream::from_std(stream).map(Accepted::Own), None, serve),
+            ToWorker::Adopt(connection) => self.accept(Ok(Accepted::Relocated(connection)), None, serve),
             // The requester lives as long as the process.
             ToWorker::Evict(keys, done) => drop(done.send(worker.evict(keys))),
             ToWorker::Release(partitions) => worker.release(partitions),
@@ -275,6 +276,10 @@ impl WorkerRef {
         let worker = &mut *self.0.borrow_mut();
         worker.shared.clock.refresh();
         worker.ticks += 1;
+        if worker.node.workers() > 1 {
+            let (cpu_time, length) = worker.cpu_meter.lap();
+            worker.node.active_workers.note_tick(worker.index, cpu_time, length);
+        }
         if worker.index == 0 {
             limit_process_memory(&worker.node);
         }

@@ -71,7 +71,7 @@ impl InFlight {
                 worker.submit_short(request, short, self);
             }
             // The general route.
-            Step::Short(..) => self.run(step.expanded(), budget, node, worker),
+            Step::Short(..) | Step::Elements(_) => self.run(step.expanded(), budget, node, worker),
             Step::Ask(requests, finish) if requests.is_empty() => {
                 // No answer will come to continue the command.
                 self.run(finish(Vec::new(), node), budget, node, worker);

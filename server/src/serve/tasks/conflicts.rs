@@ -11,7 +11,7 @@ use crate::command::data::key_pages::{conflicts_operation, decode_page};
 use crate::keyspace::document;
 use crate::node::Node;
 use crate::node::conflicts::Count;
-use crate::os::ticks::aligned_interval;
+use crate::os::ticks::Ticks;
 use crate::peer::PeerFrame;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ pub(super) async fn run(task: Task) {
 
 async fn count(task: &Task) {
     let node = &*task.node;
-    let mut ticks = aligned_interval(INTERVAL);
+    let mut ticks = Ticks::every(INTERVAL);
     loop {
         task.start_round();
         let began = Instant::now();
@@ -92,7 +92,7 @@ async fn has_devices(stored_name: Vec<u8>, partition: PartitionId, node: &Node) 
 }
 
 async fn report(node: &Node) {
-    let mut ticks = aligned_interval(INTERVAL);
+    let mut ticks = Ticks::every(INTERVAL);
     let mut logged = 0;
     let mut next_warning = Instant::now();
     loop {

@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Task;
 use crate::node::Node;
+use crate::os::ticks::Timer;
 use crate::storage::engine::EngineKind;
 use crate::storage::space::{AMPLE_BYTES, Level};
 
@@ -27,6 +28,7 @@ pub(super) async fn watch(task: Task) {
     let mut best_room = 0;
     let mut has_warned = false;
     let mut views = node.membership.views.subscribe();
+    let mut timer = Timer::new();
     loop {
         task.start_round();
         let level = space.measure(node.disk.log_stats().bytes, node.disk.records().needs_room());
@@ -55,7 +57,10 @@ pub(super) async fn watch(task: Task) {
             _ => ALERT_TIME,
         };
         // A view may tell of other nodes that are full.
-        let _ = timeout(pause, views.changed()).await;
+        tokio::select! {
+            () = timer.sleep_until(std::time::Instant::now() + pause) => {}
+            _ = views.changed() => {}
+        }
     }
 }
 

@@ -243,7 +243,7 @@ impl CoreDisk {
         let dirty_bytes_before = core.table_usage().dirty_bytes;
         if let Some(changes) = core.continue_checkpoint(SLICE_BYTES) {
             self.store_checkpoint(core, Frame(changes));
-        } else if core.table_usage().dirty_bytes < dirty_bytes_before {
+        } else if core.table_usage().dirty_bytes != dirty_bytes_before {
             // The next slice needs another turn. Without progress it waits for a job, whose end is a turn.
             (self.wake)();
         }

@@ -89,12 +89,18 @@ impl Core {
             None => self.settings.timeout_ms,
         };
 
-        let failure = match (executed, delta.dots) {
-            (Ok(()), Some(dots)) if !is_unrecorded && delta.changes.len() + outcome.said.len() <= MAX_ITEM_BYTES => {
+        let dots = delta.dots;
+        // Only a forwarder gets the reply with the delta.
+        let reply_bytes = if matches!(caller, Caller::CountsAcks(_)) { outcome.said.len() } else { 0 };
+        let item_bytes = delta.changes.len() + reply_bytes;
+
+        let failure = match (executed, dots) {
+            (Ok(()), Some(dots)) if !is_unrecorded && self.bundles.can_take(item_bytes) => {
                 return self.replicate_fast(turn, caller, plan, PackedWrite { partition, timeout_ms, outcome, dots });
             }
             // Such a removal, a write without events and one too large for a bundle go on as ordinary requests.
             (Ok(()), dots) => {
+                let delta = self.bundles.delta.get_or_insert_default();
                 let changes = delta.to_changes();
                 delta.clear();
                 let task = self.task_of(caller, partition, plan.needed, timeout_ms);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replica::{Answer, Operation, PartitionId, Request, View};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::acl::User;
 use crate::command::slot_moves::{Edit, Unmoved, change};
@@ -13,7 +13,7 @@ use crate::keyspace::slots::rules::{KeySet, ONLY_SLOT, Origin, Rules};
 use crate::node::Node;
 use crate::node::default_slot::DefaultMove;
 use crate::node::slot_moves::roster;
-use crate::os::ticks::next_multiple;
+use crate::os::ticks::Ticks;
 use crate::resp::Reply;
 
 /// Settings and the releases of peers change without a signal, so the task also looks this often.
@@ -26,8 +26,12 @@ pub(super) async fn run(node: &Arc<Node>) {
     let mut changes = node.slot_moves.changes.subscribe();
     let mut unsettled_at = Instant::now();
     let mut last_failure = None;
+    let mut ticks = Ticks::every(PERIOD);
     loop {
-        let _ = timeout_at(next_multiple(PERIOD, std::time::Instant::now()).into(), changes.changed()).await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            _ = changes.changed() => {}
+        }
         let view = node.view();
         let Some(due) = node.next_default_move() else {
             unsettled_at = Instant::now();

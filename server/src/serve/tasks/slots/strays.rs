@@ -2,14 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use replica::{Capabilities, PartitionId};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::command::slot_moves::search::{Searcher, for_each};
 use crate::node::Node;
 use crate::node::slot_moves::roster;
+use crate::os::ticks::{Timer, next_multiple};
 
 /// The pause between rounds.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -24,8 +25,13 @@ pub(super) async fn run(node: &Node) {
     }
     // The partitions that must be looked at again when the move has ended.
     let mut postponed = BTreeMap::<PartitionId, bool>::new();
+    let mut timer = Timer::new();
     loop {
-        let is_quiet = timeout(QUIET_TIME, strays.has_suspects.notified()).await.is_err();
+        let quiet_at = next_multiple(QUIET_TIME / 2, Instant::now() + QUIET_TIME);
+        let is_quiet = tokio::select! {
+            () = strays.has_suspects.notified() => false,
+            () = timer.sleep_until(quiet_at) => true,
+        };
         let is_moving = node.slots.is_moving();
         if !is_moving {
             if is_quiet && postponed.is_empty() {
@@ -49,7 +55,9 @@ pub(super) async fn run(node: &Node) {
                 strays.suspect(partition, has_strays);
             }
         }
-        sleep(PAUSE).await;
+        if !is_quiet {
+            sleep(PAUSE).await;
+        }
     }
 }
 
