@@ -57,6 +57,11 @@ fn register_counters(registry: &mut Registry, node: &Node) {
     counter("merges", "Merges that changed local state", node.merges.load(Ordering::Relaxed));
     counter("slow_commands", "Commands recorded in the slow log", node.slow_log.noted());
     counter("split_transactions", "Transactions that ran slot by slot, and so were not atomic", node.splits.count());
+    counter(
+        "batched_commands",
+        "Commands that were sent to their coordinator in a batch",
+        node.stats.batched_commands(),
+    );
     let hedges = node.stats.hedges();
     counter("reads_of_others", "Reads that first contacted only a quorum of owners and could be hedged", hedges.reads);
     counter("hedged_reads", "Reads that contacted further owners because the first were slow", hedges.hedged);

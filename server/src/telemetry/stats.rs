@@ -34,6 +34,7 @@ pub struct Stats {
     evicted_clients: AtomicU64,
     expired_keys: AtomicU64,
     evicted_keys: AtomicU64,
+    batched_commands: AtomicU64,
     pub(crate) calls: Calls,
     hedgeable_reads: AtomicU64,
     hedged_reads: AtomicU64,
@@ -104,6 +105,14 @@ impl Stats {
     #[must_use]
     pub fn evicted_clients(&self) -> u64 {
         self.evicted_clients.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_batched_commands(&self, commands: usize) {
+        self.batched_commands.fetch_add(commands as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn batched_commands(&self) -> u64 {
+        self.batched_commands.load(Ordering::Relaxed)
     }
 
     /// Counts the reads that could be hedged, and those that were.
@@ -182,13 +191,15 @@ impl Stats {
             evicted_clients,
             expired_keys,
             evicted_keys,
+            batched_commands,
             calls,
             hedgeable_reads,
             hedged_reads,
         } = self;
         self.lock_errors().clear();
         calls.reset();
-        let commands_and_reads = [hits, misses, commands, previous_commands, per_second, evicted_keys];
+        let commands_and_reads =
+            [hits, misses, commands, previous_commands, per_second, evicted_keys, batched_commands];
         let rest =
             [input_bytes, output_bytes, refused_clients, evicted_clients, expired_keys, hedgeable_reads, hedged_reads];
         commands_and_reads.into_iter().chain(rest).for_each(|number| number.store(0, Ordering::Relaxed));

@@ -9,6 +9,7 @@ mod advertise;
 mod any_node;
 mod backup_and_import;
 mod bad_input;
+mod batches;
 mod bench_tool;
 mod buckets;
 mod bulk_commands;
@@ -72,6 +73,7 @@ mod quotas;
 mod rdb_files;
 mod redis_conf_and_monitoring;
 mod reload;
+mod relocation;
 mod reply_modes;
 #[path = "../support/resp_client.rs"]
 mod resp_client;

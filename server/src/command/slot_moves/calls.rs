@@ -1,5 +1,7 @@
 //! The steps of a [transfer](super::transfer) on a partition's coordinator. Keys go by their stored names, and no keyspace event is notified.
 
+use std::time::{Duration, Instant};
+
 use replica::{
     ByteString, Cargo, CellId, CellKind, Context, Failure, Keys, Namespace, Operation, PartitionId, Read, Retraction,
     Write,
@@ -16,6 +18,9 @@ use crate::resp::Reply;
 /// The keys that one call looks at, and the loans that it lists.
 const LISTED_KEYS: usize = 1_024;
 const LISTED_LOANS: u32 = 256;
+/// A listing that reads from disk is slow, and each of the calls by which a client's command fetches its keys waits for one.
+const LIST_TIME: Duration = Duration::from_millis(2);
+const LIST_STEP_KEYS: usize = 64;
 const LISTED_RETRACTION_BYTES: usize = 32 * 1024;
 
 /// A page of one key.
@@ -121,10 +126,7 @@ pub(crate) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Resu
         return Err(try_again("a coordinator has other slot rules"));
     }
     let result = match call {
-        TransferCall::List(after) => {
-            let is_stray = |name: &[u8]| node.slot_moves.strays.is_stray(name, keys.partition(), &node.slots.known());
-            encode(&keys.exportable_keys(after.as_ref().map(|name| &name.0[..]), LISTED_KEYS, &is_stray)?)
-        }
+        TransferCall::List(after) => encode(&list(after, keys, node)?),
         TransferCall::Probe(scope, names) => encode(&probe(scope, names, keys)?),
         TransferCall::Export { names, after, max_bytes, is_loan } => {
             let pieces =
@@ -175,6 +177,26 @@ fn counting<T>(
     let mut gains = Gains::read(period, keys)?;
     let result = work(&mut gains, keys)?;
     gains.write(keys).map(|()| result)
+}
+
+/// Lists strays in steps, until it has looked at enough keys or its time is over.
+fn list(
+    mut after: Option<ByteString>,
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Result<(Vec<ByteString>, Option<ByteString>), Failure> {
+    let is_stray = |name: &[u8]| node.slot_moves.strays.is_stray(name, keys.partition(), &node.slots.known());
+    let began = Instant::now();
+    let mut strays = Vec::new();
+    for _ in 0..LISTED_KEYS / LIST_STEP_KEYS {
+        let names;
+        (names, after) = keys.exportable_keys(after.as_ref().map(|name| &name.0[..]), LIST_STEP_KEYS, &is_stray)?;
+        strays.extend(names);
+        if after.is_none() || began.elapsed() > LIST_TIME {
+            break;
+        }
+    }
+    Ok((strays, after))
 }
 
 fn probe(scope: Scope, names: Vec<ByteString>, keys: &Keys<'_, '_>) -> Result<Probed, Failure> {

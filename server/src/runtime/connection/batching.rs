@@ -116,6 +116,8 @@ impl Connection {
         let shared = Rc::clone(&self.batching.in_flight);
         shared.commands.set(shared.commands.get() + commands);
 
+        self.node.stats.count_batched_commands(commands);
+
         let request = Box::new(batch.to_request(&self.session, &self.node));
         let at = Instant::now();
         self.session.now = at;

@@ -1,4 +1,4 @@
-//! The direct and the short route give the replies of the general route, and leave the same data.
+//! The direct route, the short route and batches give the replies of the general route, and leave the same data.
 
 use super::{Compared, compare, connect, random, words};
 use crate::support::{Client, Process, in_memory, three_nodes_with};
@@ -98,6 +98,38 @@ fn short_route_on_three_nodes_matches_the_general_one() {
             assert_eq!(data_of(node), data_of(&reference), "seed {seed}");
         }
     }
+}
+
+#[test]
+fn batches_on_three_nodes_match_the_general_route() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--workers", "2", "--timeout-ms", "15000", "--http", "127.0.0.1:0"]);
+    let reference = in_memory(&["--one-slot"]);
+    for seed in seeds::range(6) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let protocol = 2 + (seed / 2 % 2) as u8;
+        let mut client = connect(&nodes[seed as usize % 3].address, protocol);
+        let mut general = general_client(&reference, protocol);
+        let all = commands(seed);
+        let mut rest = &all[..];
+        while !rest.is_empty() {
+            let some;
+            (some, rest) = rest.split_at(rng.usize(1..9).min(rest.len()));
+            // A write of either kind begins a batch that the next commands can join.
+            let mut lines = vec![rng.choice(["SET first 1", "INCR first"]).unwrap()];
+            lines.extend(some.iter().map(String::as_str));
+            client.send(&lines.iter().flat_map(|line| crate::support::request(&words(line))).collect::<Vec<_>>());
+            for line in &lines {
+                let (reply, expected) = (client.receive(), general.call_frame(&words(line)));
+                let is_same = compare(line, Compared::All, &reply, &expected).is_ok();
+                assert!(is_same, "seed {seed}: {line} in {lines:?} gave {reply}, and {expected} on the general route");
+            }
+        }
+        for node in &nodes {
+            assert_eq!(data_of(node), data_of(&reference), "seed {seed}");
+        }
+    }
+    assert!(nodes.iter().map(|node| crate::quotas::metric(node, "batched_commands_total")).sum::<u64>() > 100);
 }
 
 #[test]

@@ -1,0 +1,176 @@
+//! In a cluster, a connection's consecutive commands go to the coordinator as one batch. Each behaves as it would alone.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::quotas::metric;
+use crate::support::{Client, Process, logged_in, request, three_nodes_with, until_synced, values_of};
+
+/// Starts three nodes. The first coordinates all keys.
+fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
+    let data = tempfile::tempdir().unwrap();
+    let mut nodes = three_nodes_with(data.path(), &[&["--http", "127.0.0.1:0"], flags].concat());
+    let mut client = nodes[0].client();
+    client.until("DOT.SLOTS STATUS", |_| {
+        let partition = |key: &str| nodes[0].client().run(&format!("DOT.EXPLAIN {key}"));
+        values_of(&partition("a"), "partition") == values_of(&partition("b"), "partition")
+    });
+    let explained = client.run("DOT.EXPLAIN k");
+    let coordinator = ["a", "b", "c"].iter().position(|name| *name == values_of(&explained, "preference-list")[0]);
+    nodes.swap(0, coordinator.unwrap());
+    // Reads join a batch only behind a confirmation, which a node that has just joined may not get.
+    for node in &nodes {
+        in_a_batch(node, &mut node.client(), &["SET warm 1", "GET warm"]);
+    }
+    (data, nodes)
+}
+
+/// Repeats a pipeline until all of it has been one batch, and returns those replies.
+fn in_a_batch(node: &Process, client: &mut Client, commands: &[&str]) -> Vec<String> {
+    for _ in 0..100 {
+        let before = metric(node, "batched_commands_total");
+        let replies = client.run_pipeline(commands);
+        if metric(node, "batched_commands_total") - before >= commands.len() as u64 {
+            return replies;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    panic!("{commands:?} is no batch");
+}
+
+fn send(client: &mut Client, commands: &[&str]) {
+    client.send(&commands.iter().flat_map(|line| request(&line.split(' ').collect::<Vec<_>>())).collect::<Vec<_>>());
+}
+
+#[test]
+#[ignore = "long: starts a cluster"]
+fn error_or_limit_of_one_command_leaves_the_others_of_its_batch_alone() {
+    let (_data, nodes) = cluster(&["--lua-time-limit", "200", "--command-memory-bytes", "2000000"]);
+    let value = "v".repeat(300_000);
+    nodes[0].client().call(&["SET", "large", &value]);
+    (0..8).for_each(|_| drop(nodes[0].client().call(&["RPUSH", "too-large", &value])));
+    let endless = "redis.call('INCR',KEYS[1])while(true)do(tostring)(1)end";
+    for node in &nodes[..2] {
+        let mut client = node.client();
+        assert_eq!(client.run_all("DEL n; CONFIG RESETSTAT").lines().last(), Some("OK"));
+        let replies = client.run_pipeline(&["INCR n", "LPUSH n x", "INCR n"]);
+        assert!(replies[0] == "1" && replies[1].starts_with("WRONGTYPE") && replies[2] == "2", "{replies:?}");
+        let stats = client.run("INFO commandstats errorstats");
+        assert!(stats.contains("cmdstat_incr:calls=2,") && stats.contains("errorstat_WRONGTYPE:count=1"), "{stats}");
+
+        // Together these replies are over the limit of one command.
+        let replies = client.run_pipeline(&[&["INCR n"][..], &["GET large"; 9], &["INCR n"]].concat());
+        assert!(replies[0] == "3" && replies[1..10].iter().all(|reply| *reply == value) && replies[10] == "4");
+        let replies = client.run_pipeline(&["INCR n", "LRANGE too-large 0 -1", "INCR n"]);
+        assert!(replies[0] == "5" && replies[1].contains("command-memory-bytes") && replies[2] == "6");
+
+        let script = format!("EVAL {endless} 1 n");
+        let replies = client.run_pipeline(&["INCR n", &script, "MULTI", "INCR n", &script, "EXEC", "INCR n"]);
+        assert!(replies[1].contains("lua-time-limit") && replies[5].starts_with("EXECABORT"), "{replies:?}");
+        assert_eq!([0, 2, 3, 4, 6].map(|at| &replies[at][..]), ["7", "OK", "QUEUED", "QUEUED", "8"]);
+        assert!(metric(node, "batched_commands_total") >= 3);
+    }
+}
+
+#[test]
+#[ignore = "long: starts a cluster"]
+fn batch_respects_permissions_and_the_turn_of_blocked_clients() {
+    let (_data, [_a, b, c]) = cluster(&[]);
+    assert_eq!(b.client().run("ACL SETUSER app on >secret ~mine:* +@all"), "OK");
+    let mut app = logged_in(&b, "app");
+    assert_eq!(in_a_batch(&b, &mut app, &["SET mine:1 a", "SET mine:2 b", "GET mine:1"]), ["OK", "OK", "a"]);
+    let script = "EVAL return(redis.call('INCR','other')) 1 mine:n";
+    let replies = app.run_pipeline(&["INCR mine:n", "INCR mine:n", "INCR other", script, "INCR mine:n"]);
+    assert!(replies[2].starts_with("NOPERM") && replies[3].contains("ACL") && replies[4] == "3", "{replies:?}");
+    let replies = app.run_pipeline(&["INCR mine:n", script]);
+    assert!(replies[1].contains("ACL") && b.client().run("EXISTS other") == "0", "{replies:?}");
+
+    let mut blocked = c.client();
+    send(&mut blocked, &["BLPOP jobs 30"]);
+    c.client().until("INFO clients", |info| info.contains("blocked_clients:1"));
+    // The other nodes hear of it a moment later.
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(b.client().run_pipeline(&["RPUSH jobs first", "RPUSH jobs second", "LPOP jobs"])[2], "second");
+    assert_eq!(blocked.receive_text(), "jobs\nfirst");
+}
+
+/// Sends a pipeline to the second node, and kills the coordinator once it has executed that. The second node never hears of
+/// the result. With `reaches_third`, the third node gets the delta.
+fn replies_after_a_kill(commands: &[&str], reaches_third: bool) -> Vec<String> {
+    let (_data, [mut a, b, c]) = cluster(&[]);
+    let (mut admin, mut client) = (b.client(), b.client());
+    admin.run_all("SET k 1; SET other x; DOT.FAULT DELAY 100");
+    until_synced(&[&a, &b, &c]);
+    // A confirmation gives up on a peer that is much slower than it has been.
+    in_a_batch(&b, &mut client, &["SET warm 1", "GET warm"]);
+
+    send(&mut client, commands);
+    a.client().until("DOT.WITH R 1 GET k", |value| value != "1");
+    if reaches_third {
+        let name = admin.info("node_name");
+        assert_eq!(admin.run(&format!("DOT.FAULT CUT {name}")), "OK");
+    }
+    a.kill();
+    admin.run("DOT.FAULT HEAL");
+    commands.iter().map(|_| client.receive_text()).collect()
+}
+
+#[test]
+#[ignore = "long: starts clusters"]
+fn retried_batch_executes_its_writes_and_no_read_sees_a_later_one() {
+    let commands = ["SET first 1", "GET k", "GET other", "SET k 2", "GET k"];
+    let mut has_refused = false;
+    for reaches_third in [false, true, true, true, true] {
+        let replies = replies_after_a_kill(&commands, reaches_third);
+        has_refused = replies[1].starts_with("NOQUORUM");
+        assert!(has_refused || replies[1] == "1", "{replies:?}");
+        assert_eq!([0, 2, 3, 4].map(|at| &replies[at][..]), ["OK", "x", "OK", "2"]);
+        if has_refused && reaches_third {
+            break;
+        }
+    }
+    assert!(has_refused, "the retry never met its first attempt");
+}
+
+#[test]
+#[ignore = "long: starts a cluster"]
+fn reads_and_ttls_outlive_a_batch_that_is_not_retried() {
+    let commands = ["INCR k", "GET k", "GET other", "MULTI", "INCR k", "EXEC", "EXPIRE other 100", "EXISTS k"];
+    let replies = replies_after_a_kill(&commands, false);
+    let codes: Vec<&str> = replies.iter().map(|reply| reply.split(' ').next().unwrap()).collect();
+    assert_eq!(codes, ["NOQUORUM", "NOQUORUM", "x", "OK", "QUEUED", "NOQUORUM", "1", "1"], "{replies:?}");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn frozen_or_killed_coordinator_fails_no_retryable_command_of_a_batch() {
+    let (_data, [mut a, b, c]) = cluster(&[]);
+    let is_over = AtomicBool::new(false);
+    let write_and_read = |mut client: Client, name: usize| {
+        for round in (0..).take_while(|_| !is_over.load(Relaxed)) {
+            let with_reads = name % 4 < 2;
+            let lines = (0..8).map(|key| format!("SET {name}:{key} {round}; GET {name}:{key}"));
+            let lines = lines.collect::<Vec<_>>().join("; ");
+            let commands: Vec<&str> = lines.split("; ").filter(|line| with_reads || line.starts_with("SET")).collect();
+            for reply in client.run_pipeline(&commands) {
+                assert!(reply == "OK" || reply == round.to_string(), "{reply} in round {round}");
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for name in 0..8 {
+            let (client, write_and_read) = ([&b, &c][name % 2].client(), &write_and_read);
+            scope.spawn(move || write_and_read(client, name));
+        }
+        for (signal, ms) in [("CONT", 300), ("STOP", 1_000), ("CONT", 3_000)] {
+            a.signal(signal);
+            std::thread::sleep(Duration::from_millis(ms));
+        }
+        a.kill();
+        std::thread::sleep(Duration::from_secs(1));
+        is_over.store(true, Relaxed);
+    });
+    assert!(metric(&b, "batched_commands_total") > 100);
+}
