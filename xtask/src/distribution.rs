@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::js;
 use crate::package::{self, VERSION, fresh, with_server};
-use crate::shell::{Outcome, command, in_root, run, succeeds};
+use crate::shell::{Outcome, command, command_at, in_root, run, stdout_of, succeeds};
 
 /// One device edits a document, and another gets it through the node.
 const APP: &str = r#"
@@ -44,13 +44,24 @@ pub(crate) fn build(profile: &str) -> Outcome {
     run(command("sh -c").arg("sha256sum dotted* > SHA256SUMS && cat SHA256SUMS").current_dir(&folder))
 }
 
-fn build_archive(profile: &str, folder: &Path) -> Outcome<PathBuf> {
-    let commit = String::from_utf8(command("git rev-parse --short=7 HEAD").output()?.stdout)?;
+/// Builds the server, and returns its path. For a real release it is optimized with a profile.
+fn build_server(profile: &str) -> Outcome<PathBuf> {
+    let commit = stdout_of(&mut command("git rev-parse --short=7 HEAD"))?;
+    if profile == "dist" {
+        let mut script = command_at(in_root("server/deploy/build-with-profile"));
+        let path = stdout_of(script.env("BUILD_COMMIT", commit.trim()))?;
+        return Ok(path.trim().into());
+    }
     run(command("cargo build --quiet --locked --profile").arg(profile).env("BUILD_COMMIT", commit.trim()))?;
+    Ok(in_root("target").join(profile).join("dotted"))
+}
+
+fn build_archive(profile: &str, folder: &Path) -> Outcome<PathBuf> {
+    let server = build_server(profile)?;
     let name = format!("dotted-{VERSION}-{ARCH}-{OS}");
     let contents = folder.join(&name);
     fs::create_dir_all(contents.join("bin"))?;
-    fs::copy(in_root("target").join(profile).join("dotted"), contents.join("bin/dotted"))?;
+    fs::copy(server, contents.join("bin/dotted"))?;
     let files = "README.md CHANGELOG.md SECURITY.md LICENSE-APACHE LICENSE-MIT docs server/deploy/dotted.service";
     run(command(&format!("cp -R {files}")).arg(&contents))?;
     let archive = folder.join(format!("{name}.tar.gz"));

@@ -9,6 +9,7 @@ mod shell;
 mod systems;
 mod tiers;
 mod tools;
+mod training;
 
 use std::process::ExitCode;
 
@@ -26,6 +27,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   outside        build an app and install the server outside the checkout, from those packages and from git
   release [--profile release|demo]
                  build the crates, the npm package and a server archive in target/distribution, and run each outside the checkout
+  train ADDRESS..
+                 send the traffic on which a packaged server is profiled to running nodes
   long [FILTER]  run the long tier of tests, or those of any tier whose names contain FILTER
   exhaustive [packages|systems|scenarios|releases|findings|seeds|models|simulator|fuzz]
                  run the exhaustive tier, or one part of it";
@@ -46,6 +49,7 @@ fn main() -> ExitCode {
         ["outside"] => package::try_packages().and_then(|()| package::try_git()),
         ["release"] => distribution::build("dist"),
         ["release", "--profile", profile @ ("release" | "demo")] => distribution::build(profile),
+        ["train", ref addresses @ ..] if !addresses.is_empty() => training::train(addresses),
         ["long"] => tiers::long(),
         ["long", filter] if !filter.starts_with('-') => tiers::matching(filter),
         ["exhaustive"] => exhaustive::PARTS.into_iter().try_for_each(exhaustive::run_part),

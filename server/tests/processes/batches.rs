@@ -109,7 +109,7 @@ fn replies_after_a_kill(commands: &[&str], reaches_third: bool) -> Vec<String> {
     send(&mut client, commands);
     a.client().until("DOT.WITH R 1 GET k", |value| value != "1");
     if reaches_third {
-        let name = admin.info("node_name");
+        let name = admin.info("node");
         assert_eq!(admin.run(&format!("DOT.FAULT CUT {name}")), "OK");
     }
     a.kill();
