@@ -34,7 +34,7 @@ pub fn run_short(
     };
     let partition = request.partition;
     match submit(request) {
-        Ok(brief) => short.reply_to_brief(partition, brief, node).into(),
+        Ok(brief) => short.reply_to_brief(partition, brief).into(),
         Err(answer) => short.reply_to_answer(partition, *answer, node).into(),
     }
 }

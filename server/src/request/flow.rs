@@ -22,7 +22,7 @@ pub(crate) enum Step {
     Replies(Vec<Reply>),
     /// Send requests to the replicas, then continue with their answers, in request order.
     Ask(Vec<Request>, Finish),
-    /// Send one request, and reply. Whatever looks at the requests of a step [expands](Step::expanded) this first.
+    /// Send one write, and reply. Whatever looks at the requests of a step [expands](Step::expanded) this first.
     Short(Box<Request>, Short),
     /// Do a long computation on another thread, then continue without answers.
     Compute(Box<dyn FnOnce() + Send>, Finish),
@@ -157,8 +157,7 @@ impl Step {
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
         match self {
-            Step::Reply(_) | Step::Elements(_) | Step::Replies(_) => false,
-            Step::Short(_, short) => !short.is_write(),
+            Step::Reply(_) | Step::Elements(_) | Step::Replies(_) | Step::Short(..) => false,
             _ => !self.asks_only(|operation| matches!(operation, Operation::Write(_))),
         }
     }

@@ -1,5 +1,6 @@
 //! Takes reads to their keys: inside a call, on the direct route, or as requests.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crdt::reading::parse_integer;
@@ -10,7 +11,7 @@ use replica::{
 use crate::command::direct;
 use crate::command::execute::execute_command;
 use crate::command::limits::check_name;
-use crate::command::requests::{ask, found_in, request, request_with, values_only};
+use crate::command::requests::{request, request_with, values_only};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, encode_command};
@@ -18,7 +19,6 @@ use crate::request::error::Done;
 use crate::request::error::{refusal, refusal_of};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
-use crate::request::short::{Short, ValueReply};
 use crate::request::via::Via;
 use crate::resp::{Collection, Elements, Reply};
 
@@ -188,7 +188,7 @@ pub(crate) fn read_value(
         Via::Session(session) => {
             match direct::read(session, node, key, Exposure::Values, |keys| keys.value(key, kind, name)) {
                 Some(found) => found,
-                None => return send_value_read(session, node, key, kind, name, Box::new(reply)),
+                None => return send_value_read(session, node, key, CellId { kind, name: name.to_vec() }, reply),
             }
         }
     };
@@ -201,17 +201,19 @@ pub(crate) fn read_value(
     }
 }
 
-fn send_value_read(session: &Session, node: &Node, key: &[u8], kind: CellKind, name: &[u8], reply: ValueReply) -> Step {
-    let read = Operation::Read(Read::Cells(vec![CellId { kind, name: name.to_vec() }]));
-    let read_request = Box::new(values_only(request(session, node, key, read)));
-    let short = Short::Value(kind, reply);
-    let Some(missed) = node.notifications.if_missed(&read_request.key) else { return Step::Short(read_request, short) };
-    let finish = short.into_finish(&read_request);
-    ask(vec![*read_request], move |answers, node| {
-        if found_in(&answers).any(|found| found.kind.is_none()) {
-            node.notifications.tell("keymiss", &missed, node);
+fn send_value_read(
+    session: &Session,
+    node: &Node,
+    key: &[u8],
+    cell: CellId,
+    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
+) -> Step {
+    let read = Operation::Read(Read::Cells(vec![cell.clone()]));
+    send_read(values_only(request(session, node, key, read)), node, move |found| {
+        if found.kind.is_some_and(|other| other != cell.kind) {
+            return Reply::wrong_type();
         }
-        finish(answers, node)
+        reply(found.value(&cell).map(Cow::into_owned))
     })
 }
 

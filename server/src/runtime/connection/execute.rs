@@ -159,8 +159,8 @@ impl Connection {
                     self.known_scripts.insert(0, script);
                     self.known_scripts.truncate(KNOWN_SCRIPTS);
                 }
-                // Starting such a read or write takes about a microsecond, so several share one reading of the clock.
-                let is_quick = matches!(step, Step::Short(_, Short::Value(..) | Short::Write(..)));
+                // Starting such a write takes about a microsecond, so several share one reading of the clock.
+                let is_quick = matches!(step, Step::Short(_, Short::Write(..)));
                 if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
                     self.outbox.ended_at.set(Some(at));
                 }

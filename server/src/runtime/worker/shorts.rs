@@ -1,4 +1,4 @@
-//! The short route: the commands of a cluster that are [one request](Short), and its batches. They wait in a slab, and their ids say where.
+//! The short route: the commands of a cluster that are [one write](Short), and its batches. They wait in a slab, and their ids say where.
 //!
 //! Those for another worker's partitions go there in one message per connection and turn, and their results come back in one
 //! per turn.
@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use replica::{Answer, Brief, Failure, Operation, PartitionId, Request, RequestId};
+use replica::{Answer, Brief, Failure, PartitionId, Request, RequestId};
 
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -80,10 +80,10 @@ impl Shorts {
             Waiting::Batch(batch) => return end_batch(*batch, outcome, node, now),
         };
         // A write cannot be taken back, so its reply is sent whatever its size.
-        let budget = if short.is_write() { Budget::after_write(node) } else { Budget::of(node) };
+        let budget = Budget::after_write(node);
         in_flight.turn.crowd().note(now.saturating_duration_since(in_flight.at));
         let reply = match outcome {
-            Outcome::Brief(brief) => short.reply_to_brief(partition, brief, node),
+            Outcome::Brief(brief) => short.reply_to_brief(partition, brief),
             Outcome::Answer(answer) => short.reply_to_answer(partition, answer, node),
         };
         in_flight.reply(reply, budget, node, now);
@@ -127,12 +127,10 @@ impl Worker {
         }
     }
 
-    /// Submits a request to the core, unless the disk is too far behind for a write or the slot rules refuse it.
+    /// Submits a request to the core, unless the disk is too far behind or the slot rules refuse it.
     #[inline]
     pub(super) fn start_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
-        if matches!(request.operation, Operation::Write(_))
-            && let Some(backlog_bytes) = self.excess_backlog()
-        {
+        if let Some(backlog_bytes) = self.excess_backlog() {
             self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
         } else if self.node.slots.refuses(&request, names_of) {
             self.answer(id, Answer::Failed(Failure::NotAnOwner));
