@@ -116,6 +116,17 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     if session.mode == Mode::Off && session.tracking.is_none() {
         return start(command, arguments, session, node);
     }
+    start_wrapped(command, arguments, session, node)
+}
+
+/// Starts a command of a session that has a mode or tracks keys.
+#[inline(never)]
+fn start_wrapped(
+    command: &'static Command,
+    arguments: &Arguments<'_>,
+    session: &mut Session,
+    node: &Arc<Node>,
+) -> Step {
     let begin = |session: &mut Session| {
         let read = modes::strings_read(command, arguments, session);
         let step = start(command, arguments, session, node);
@@ -128,6 +139,7 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
 }
 
 /// Records the use of keys for eviction.
+#[inline(never)]
 fn touch(keys: &[&[u8]], session: &Session, node: &Node) {
     node.touch(keys.iter().copied());
     if let Some(direct) = session.own_copy_reader() {
@@ -136,6 +148,7 @@ fn touch(keys: &[&[u8]], session: &Session, node: &Node) {
 }
 
 /// Counts a command that has failed its checks, and returns its reply.
+#[cold]
 fn reject(refused: Reply, arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Step {
     if let Some(command) = registry::find(arguments.get(0)) {
         node.stats.calls.reject(command.stats_index_for(arguments));
@@ -253,7 +266,7 @@ fn has_several_keys(command: &Command) -> bool {
 }
 
 /// In a cluster, executes a read on this node's copy as one call, unless its handler takes the direct route itself.
-#[inline]
+#[inline(never)]
 fn read_own_copy(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Reply> {
     if !has_several_keys(command) && !matches!(command.handler, Handler::OnConnection(_)) {
         return None;
@@ -276,7 +289,7 @@ fn read_own_copy(command: &Command, arguments: &Arguments<'_>, session: &Session
 
 /// On a single node, executes a command whose keys are in several slots as one atomic call. With `RECEIPT` each key keeps
 /// a request of its own.
-#[inline]
+#[inline(never)]
 fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Step> {
     if !node.is_standalone() || session.coverage.is_some() {
         return None;

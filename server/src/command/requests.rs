@@ -61,6 +61,7 @@ pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: 
 }
 
 /// Returns the step that sends a write as one request. `reply` is called with its result.
+#[inline(never)]
 fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Applied) -> Reply) -> Step {
     let write_request = Box::new(values_only(request(session, node, key, Operation::Write(write))));
     Step::Short(write_request, Short::Write(reply, session.last_write.clone()))

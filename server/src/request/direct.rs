@@ -294,6 +294,7 @@ impl Direct {
     }
 
     /// Executes work on the shards of these keys, or on all shards if it needs more.
+    #[inline(never)]
     fn execute_across(
         &self,
         database: Namespace,

@@ -67,6 +67,7 @@ pub(crate) fn refusal(answer: &Answer, node: &Node) -> Reply {
 }
 
 /// Returns the error reply for a failure.
+#[cold]
 pub(crate) fn refusal_of(failure: &Failure, node: &Node) -> Reply {
     let view = node.view();
     let list_names = |nodes: &[replica::NodeId]| {

@@ -117,6 +117,7 @@ pub(crate) fn names_if_missed(arguments: &Arguments<'_>, database: Namespace, no
     arguments.skip(1).map_while(|key| node.notifications.if_missed(&database.stored(key))).collect()
 }
 
+#[inline(never)]
 fn send_read(request: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
     read_then(request, node, move |found, node| {
         let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_REPLY_BYTES;
@@ -201,6 +202,7 @@ pub(crate) fn read_value(
     }
 }
 
+#[inline(never)]
 fn send_value_read(
     session: &Session,
     node: &Node,

@@ -104,6 +104,7 @@ pub(crate) fn resolve(arguments: &Arguments<'_>) -> Result<&'static Command, Rep
     Ok(command)
 }
 
+#[cold]
 fn unknown(arguments: &Arguments<'_>) -> Reply {
     if arguments.is(0, "SYNC") || arguments.is(0, "PSYNC") {
         return Reply::error(format!(

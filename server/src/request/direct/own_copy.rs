@@ -177,7 +177,7 @@ impl Direct {
     }
 
     /// Executes a read on the confirmed copies.
-    #[inline]
+    #[inline(never)]
     pub(super) fn read_own_copy(&self, reach: Reach<'_>, now: Now, work: &mut Work<'_>) -> Result<(), Declined> {
         let outcome = match reach {
             Reach::Partition(partition, exposure) => self.read_in(partition, exposure, now, work),

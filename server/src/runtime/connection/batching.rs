@@ -74,6 +74,7 @@ impl Connection {
         batched
     }
 
+    #[inline(never)]
     fn batch_from_here(&mut self) -> Batched {
         let position = self.position();
         // The slot rules may have changed during a delay.

@@ -92,6 +92,7 @@ impl Connection {
     }
 
     /// Asks for a confirmation for a read of `len` bytes and the commands behind it, if that is possible and pays.
+    #[inline(never)]
     fn ask_for_confirmation(&self, arguments: &Arguments<'_>, len: usize) -> Option<Confirming> {
         let keys = dispatch::keys_of(arguments)?;
         if !self.session.needs_no_requests(&keys, &self.node) {

@@ -103,6 +103,7 @@ impl Connection {
     }
 
     /// Returns whether a command waits, because it could see or take elements that belong to blocked clients.
+    #[inline(never)]
     fn waits_in_line(&self, arguments: &Arguments<'_>) -> bool {
         let probes = blocking::probes_of_lines(arguments, &self.session, &self.node);
         if probes.is_empty() {
@@ -123,6 +124,7 @@ impl Connection {
     }
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
+    #[cold]
     fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
         self.is_delayed.set(true);
         self.direct.own_copy.note_any_requests();

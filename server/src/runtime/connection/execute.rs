@@ -10,10 +10,11 @@ use smallvec::SmallVec;
 use crate::command::dispatch;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Effect;
 use crate::request::flow::Step;
 use crate::request::session::{Pipelining, Session};
 use crate::request::short::Short;
-use crate::resp::{Reply, Scan};
+use crate::resp::{Protocol, Reply, Scan};
 use crate::runtime::connection::batching::Batched;
 use crate::runtime::connection::flush::ReadyReply;
 use crate::runtime::connection::{Connection, Unfinished, access_of};
@@ -26,6 +27,16 @@ const COMMANDS_PER_CLOCK_READING: usize = 8;
 /// A shorter wait is not deducted from a command's timeout.
 const MIN_DEDUCTED_WAIT: Duration = Duration::from_millis(10);
 const KNOWN_SCRIPTS: usize = 64;
+
+/// A command whose handler has returned.
+#[derive(Clone, Copy)]
+struct Handled {
+    /// The time from which its latency counts.
+    began: Instant,
+    effect: Effect,
+    /// Whether the client wants its reply.
+    is_heard: bool,
+}
 
 impl Connection {
     /// Executes received commands, until none is left or the turn is over.
@@ -113,67 +124,80 @@ impl Connection {
         let effect = self.direct.take_effect();
         // The wait for a confirmation is a part of each read that uses it.
         let began = if effect.has_read_own_copy { at - self.direct.own_copy.waited.get() } else { at };
-        let is_heard = self.session.replies.end();
+        let handled = Handled { began, effect, is_heard: self.session.replies.end() };
         self.is_closing = self.session.closing;
 
-        // HELLO is answered in the protocol it has chosen.
-        let Session { protocol, family, stats_index, .. } = self.session;
-        let ends_here = is_first && self.session.continuation.is_none();
-        let mut end = |replies: &[Reply], encode: &dyn Fn(&mut Vec<u8>)| {
-            let ended_at = Instant::now();
-            let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(began) };
-            ended.record(|| slow_log_text(&arguments), replies, &self.session.client, &self.node);
-            self.outbox.ended_at.set(Some(ended_at));
-            if is_heard {
-                let place = self.outbox.append(encode);
-                if effect.awaits_flush {
-                    self.held_replies.ready.push(ReadyReply { place, protocol, has_written: effect.has_written });
-                }
-            }
-        };
+        // If the command has ended and no reply is ahead of it, it needs no slot.
+        let is_next = is_first && self.session.continuation.is_none();
         match step {
-            // The command has ended and no reply is ahead of it, so it needs no slot. A large reply takes one to be
-            // encoded on another thread, unless it must be held for a flush.
-            Step::Reply(reply) if ends_here && (effect.awaits_flush || !is_large(&reply)) => {
+            // A large reply takes one to be encoded on another thread, unless it must be held for a flush.
+            Step::Reply(reply) if is_next && (effect.awaits_flush || !is_large(&reply)) => {
                 // The reply to a write was checked before the write committed.
                 let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
-                end(&reply, &|out| reply[0].encode(protocol, out));
+                self.end_at_once(handled, &reply, |protocol, out| reply[0].encode(protocol, out));
             }
-            // The read of its elements was checked against the same limit.
-            Step::Elements(elements) if ends_here => end(&[], &|out| elements.encode(protocol, out)),
-            // The reply comes later, or waits behind others.
+            // Its read was checked against the same limit.
+            Step::Elements(elements) if is_next => {
+                self.end_at_once(handled, &[], |protocol, out| elements.encode(protocol, out));
+            }
             step => {
-                let step = if matches!(step, Step::Elements(_)) { step.expanded() } else { step };
                 if is_first && !decides_early {
                     self.decide_order(&arguments, len);
                 }
-                if matches!(step, Step::Ask(..) | Step::Compute(..)) {
-                    self.protect_later_rounds(&arguments, &step);
-                }
-                self.note_requests(&step);
-                let opened = self.open_in_flight(at, slow_log_text(&arguments));
-                let in_flight = InFlight { at: began, family, stats_index, is_heard, ..opened };
-                if !matches!(step, Step::Short(..))
-                    && let Some(script) = self.new_script(&arguments)
-                {
-                    self.known_scripts.insert(0, script);
-                    self.known_scripts.truncate(KNOWN_SCRIPTS);
-                }
-                // Starting such a write takes about a microsecond, so several share one reading of the clock.
-                let is_quick = matches!(step, Step::Short(_, Short::Write(..)));
-                if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
-                    self.outbox.ended_at.set(Some(at));
-                }
-                match step {
-                    Step::Reply(reply) if effect.has_read_own_copy && effect.awaits_flush => {
-                        self.hold(in_flight, reply)
-                    }
-                    step => self.start(step, in_flight),
-                }
+                self.end_later(handled, step);
             }
         }
         // The command may have changed whether the client is authenticated.
         self.scanner.set_access(access_of(&self.session));
+    }
+
+    /// Ends the scanned command with a reply that `encode` appends. `replies` has it too if it may be an error.
+    #[inline]
+    fn end_at_once(&mut self, handled: Handled, replies: &[Reply], encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
+        // HELLO is answered in the protocol it has chosen.
+        let Session { protocol, family, stats_index, .. } = self.session;
+        let ended_at = Instant::now();
+        let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(handled.began) };
+        let what = || slow_log_text(&Arguments::new(&self.scanner, &self.input[self.consumed..]));
+        ended.record(what, replies, &self.session.client, &self.node);
+        self.outbox.ended_at.set(Some(ended_at));
+        if handled.is_heard {
+            let place = self.outbox.append(|out| encode(protocol, out));
+            if handled.effect.awaits_flush {
+                self.held_replies.ready.push(ReadyReply { place, protocol, has_written: handled.effect.has_written });
+            }
+        }
+    }
+
+    /// Gives the scanned command a slot, because its reply comes later or waits behind others. It is out of line, to keep the direct
+    /// route within the processor's instruction cache.
+    #[inline(never)]
+    fn end_later(&mut self, handled: Handled, step: Step) {
+        let Handled { began, effect, is_heard } = handled;
+        let Session { now: at, family, stats_index, .. } = self.session;
+        let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
+        let step = if matches!(step, Step::Elements(_)) { step.expanded() } else { step };
+        if matches!(step, Step::Ask(..) | Step::Compute(..)) {
+            self.protect_later_rounds(&arguments, &step);
+        }
+        self.note_requests(&step);
+        let opened = self.open_in_flight(at, slow_log_text(&arguments));
+        let in_flight = InFlight { at: began, family, stats_index, is_heard, ..opened };
+        if !matches!(step, Step::Short(..))
+            && let Some(script) = self.new_script(&arguments)
+        {
+            self.known_scripts.insert(0, script);
+            self.known_scripts.truncate(KNOWN_SCRIPTS);
+        }
+        // Starting such a write takes about a microsecond, so several share one reading of the clock.
+        let is_quick = matches!(step, Step::Short(_, Short::Write(..)));
+        if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
+            self.outbox.ended_at.set(Some(at));
+        }
+        match step {
+            Step::Reply(reply) if effect.has_read_own_copy && effect.awaits_flush => self.hold(in_flight, reply),
+            step => self.start(step, in_flight),
+        }
     }
 
     /// Continues a command that has not ended at once.

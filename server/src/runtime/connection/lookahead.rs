@@ -21,6 +21,7 @@ impl Connection {
         }
     }
 
+    #[inline(never)]
     fn prefetch_keys(&mut self) {
         let input = &self.input[self.consumed..];
         let window = &input[..input.len().min(MAX_BYTES)];

@@ -28,6 +28,7 @@ impl Connection {
     }
 
     /// Decides whether a command of `len` bytes runs alone.
+    #[inline(never)]
     pub(super) fn decide_order(&self, arguments: &Arguments<'_>, mut len: usize) {
         if self.outbox.has_unrouted.get() && self.outbox.in_flight() == 0 {
             self.outbox.has_unrouted.set(false);

@@ -245,9 +245,7 @@ impl Ended {
         let Self { family, stats_index, took } = self;
         node.latencies.note(family, took);
         if Self::is_slow(took, node) {
-            let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-            let max_len = node.config.slowlog_max_len.get() as usize;
-            node.slow_log.note_within(max_len, took, &words, &client.address, client.name());
+            log_slow_command(&what(), took, client, node);
         }
         if let [Reply::Error(text)] = replies {
             node.stats.count_error(text);
@@ -256,8 +254,15 @@ impl Ended {
     }
 }
 
+#[cold]
+fn log_slow_command(text: &[u8], took: Duration, client: &Client, node: &Node) {
+    let words: Vec<Vec<u8>> = text.splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
+    let max_len = node.config.slowlog_max_len.get() as usize;
+    node.slow_log.note_within(max_len, took, &words, &client.address, client.name());
+}
+
 /// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
-#[inline]
+#[inline(never)]
 pub(crate) fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
     let name = arguments.get(0);
     let first = arguments.get(1);
