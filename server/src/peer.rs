@@ -325,6 +325,11 @@ impl Peers {
         self.common_capabilities().has(wanted)
     }
 
+    /// Returns whether a node is connected, and has these capabilities.
+    pub(crate) fn has(&self, node: NodeId, wanted: Capabilities) -> bool {
+        self.links().get(&node).is_some_and(|link| link.requests.capabilities().has(wanted))
+    }
+
     /// Returns the capabilities that this node shares with every peer that has announced its own.
     pub(crate) fn common_capabilities(&self) -> Capabilities {
         let mut common = Capabilities::OURS;
@@ -332,9 +337,9 @@ impl Peers {
             let theirs = link.requests.capabilities();
             if theirs != Capabilities::default() {
                 common = common.common(theirs);
-            } else if link.requests.lacks_handovers() {
-                // It would ignore the cancellation of a write when it returns.
-                common.0 &= !Capabilities::HANDOVERS.0;
+            } else {
+                // When it returns, it would ignore the cancellation of a write, and refuse a batch that has waited.
+                common.0 &= !(link.requests.lacked().0 & (Capabilities::HANDOVERS.0 | Capabilities::BATCHES.0));
             }
         }
         common
@@ -406,7 +411,7 @@ mod tests {
         let link = Link { address: ([127, 0, 0, 1], 1).into(), requests, bulk };
         for (queue, taker) in [(&mut requests_queue, &link.requests), (&mut bulk_queue, &link.bulk)] {
             queue.set_connected(Some(Capabilities::OURS));
-            link.lane_for(Lane::Bulk).send(Outgoing::default(), Duration::ZERO);
+            link.lane_for(Lane::Bulk).queue(Outgoing::default(), Duration::ZERO);
             assert!(taker.queued_bytes() > 0);
         }
     }

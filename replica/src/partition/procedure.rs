@@ -87,10 +87,10 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Changes the retry of such a call, because its coordinator may have those writes.
+    /// Marks a call as a retry, before it executes. `follows_own_writes` says that this copy may have those writes.
     #[doc(hidden)]
-    fn follow_own_writes(&self, call: &mut ByteString) {
-        let _ = call;
+    fn mark_retry(&self, call: &mut ByteString, follows_own_writes: bool) {
+        let _ = (call, follows_own_writes);
     }
 
     /// Returns whether an idempotent write must not be retried all the same, because its key may be a lock.

@@ -5,8 +5,8 @@
 //!
 //! - **The writes of a batch are all retryable, or none is.** So the batch is retried exactly when each write would be.
 //! - **A batch with reads needs a [confirmation](crate::request::direct::own_copy).** That is their read barrier.
-//! - **Only a batch of plain writes has commands in flight behind it.** Their replies are short, and none of them can fail the
-//!   others. Any other batch *runs alone*, so its connection can execute again whatever the coordinator has left out.
+//! - **Only a batch of plain writes has commands in flight behind it.** Their replies are short, and only a failure of the node
+//!   or its store fails them. Any other batch *runs alone*, so its connection can execute again whatever the coordinator has left out.
 //!
 //! `plan` collects a batch, and `execute` runs it on the coordinator. `runtime/connection/batching.rs` sends it, and
 //! `runtime/batch.rs` takes its result.

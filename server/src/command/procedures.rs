@@ -104,8 +104,8 @@ impl Procedures for Commands {
         Header::of(call).is_some_and(|batch| batch.has_reads && batch.is_retryable)
     }
 
-    fn follow_own_writes(&self, call: &mut ByteString) {
-        Header::mark_as_following_own_writes(call);
+    fn mark_retry(&self, call: &mut ByteString, follows_own_writes: bool) {
+        Header::mark_retry(call, follows_own_writes);
     }
 
     fn is_harmless_twice(&self, call: &[u8]) -> bool {

@@ -86,8 +86,8 @@ struct State {
     is_up: AtomicBool,
     /// The capabilities that both nodes have, while connected.
     capabilities: AtomicU64,
-    /// Whether the peer lacked [`Capabilities::HANDOVERS`] when it was last connected.
-    lacks_handovers: AtomicBool,
+    /// The capabilities of this node that the peer lacked when it was last connected.
+    lacked: AtomicU64,
     /// Whether a worker has sent the peer a message since the last round of pings.
     is_in_use: AtomicBool,
     /// Whether the peer is in another zone.
@@ -140,8 +140,8 @@ impl LaneSender {
         self.state.is_up.load(Ordering::Relaxed)
     }
 
-    pub(super) fn lacks_handovers(&self) -> bool {
-        self.state.lacks_handovers.load(Ordering::Relaxed)
+    pub(super) fn lacked(&self) -> Capabilities {
+        Capabilities(self.state.lacked.load(Ordering::Relaxed))
     }
 
     pub(super) fn take_use(&self) -> bool {
@@ -240,7 +240,7 @@ impl LaneQueue {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.state.capabilities.store(capabilities.0, Ordering::Relaxed);
         if other.is_some() {
-            self.state.lacks_handovers.store(!capabilities.has(Capabilities::HANDOVERS), Ordering::Relaxed);
+            self.state.lacked.store(Capabilities::OURS.0 & !capabilities.0, Ordering::Relaxed);
         }
         self.state.release(std::mem::take(&mut self.pending).bytes());
         while let Ok(frame) = self.queue.try_recv() {

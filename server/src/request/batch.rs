@@ -24,6 +24,8 @@ pub(crate) struct Header {
     pub(crate) has_reads: bool,
     /// Whether its connection sends nothing more until it is answered. The coordinator may then leave out its last commands.
     pub(crate) runs_alone: bool,
+    /// Set by the coordinator of a retry, which must repeat all writes of the first attempt to cancel them.
+    pub(crate) is_retry: bool,
     /// Set in a retry whose coordinator may have the writes of the first attempt.
     pub(crate) follows_own_writes: bool,
 }
@@ -55,10 +57,10 @@ impl Header {
         Self::decode(call).map(|(header, _)| header)
     }
 
-    /// Sets [`Header::follows_own_writes`] in an encoded batch.
-    pub(crate) fn mark_as_following_own_writes(call: &mut ByteString) {
+    /// Marks an encoded batch as a retry. Any other call stays as it is.
+    pub(crate) fn mark_retry(call: &mut ByteString, follows_own_writes: bool) {
         let Some((header, commands)) = Self::decode(&call.0) else { return };
-        let marked = Self { follows_own_writes: true, ..header }.encode(commands);
+        let marked = Self { is_retry: true, follows_own_writes, ..header }.encode(commands);
         let envelope_bytes = call.0.len() - strip_envelopes(&call.0).1.len();
         call.0.truncate(envelope_bytes);
         call.0.extend(marked.0);
@@ -103,8 +105,11 @@ mod tests {
         let database = Namespace::new(3).unwrap();
         let mut call = header.encode(b"commands");
         in_database(database, &mut call);
-        Header::mark_as_following_own_writes(&mut call);
-        assert_eq!(Header::decode(&call.0), Some((Header { follows_own_writes: true, ..header }, &b"commands"[..])));
+        Header::mark_retry(&mut call, true);
+        assert_eq!(
+            Header::decode(&call.0),
+            Some((Header { is_retry: true, follows_own_writes: true, ..header }, &b"commands"[..]))
+        );
         assert_eq!(strip_envelopes(&call.0).0, database);
     }
 

@@ -10,7 +10,7 @@ use crate::support::{Client, Process, logged_in, request, three_nodes_with, unti
 
 /// Starts three nodes. The first coordinates all keys.
 fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
-    let data = tempfile::tempdir().unwrap();
+    let data = tempfile::tempdir().expect("a folder");
     let mut nodes = three_nodes_with(data.path(), &[&["--http", "127.0.0.1:0"], flags].concat());
     let mut client = nodes[0].client();
     client.until("DOT.SLOTS STATUS", |_| {
@@ -19,7 +19,7 @@ fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
     });
     let explained = client.run("DOT.EXPLAIN k");
     let coordinator = ["a", "b", "c"].iter().position(|name| *name == values_of(&explained, "preference-list")[0]);
-    nodes.swap(0, coordinator.unwrap());
+    nodes.swap(0, coordinator.expect("it is a member"));
     // Reads join a batch only behind a confirmation, which a node that has just joined may not get.
     for node in &nodes {
         in_a_batch(node, &mut node.client(), &["SET warm 1", "GET warm"]);
@@ -60,6 +60,7 @@ fn error_or_limit_of_one_command_leaves_the_others_of_its_batch_alone() {
         let stats = client.run("INFO commandstats errorstats");
         assert!(stats.contains("cmdstat_incr:calls=2,") && stats.contains("errorstat_WRONGTYPE:count=1"), "{stats}");
 
+        assert_eq!(client.run_pipeline(&["SET first 1", "GET large", "SET last 1"]), ["OK", &value, "OK"]);
         // Together these replies are over the limit of one command.
         let replies = client.run_pipeline(&[&["INCR n"][..], &["GET large"; 9], &["INCR n"]].concat());
         assert!(replies[0] == "3" && replies[1..10].iter().all(|reply| *reply == value) && replies[10] == "4");
@@ -76,7 +77,7 @@ fn error_or_limit_of_one_command_leaves_the_others_of_its_batch_alone() {
 
 #[test]
 #[ignore = "long: starts a cluster"]
-fn batch_respects_permissions_and_the_turn_of_blocked_clients() {
+fn batch_ends_at_a_missing_permission_at_a_write_behind_a_ttl_and_at_blocked_clients() {
     let (_data, [_a, b, c]) = cluster(&[]);
     assert_eq!(b.client().run("ACL SETUSER app on >secret ~mine:* +@all"), "OK");
     let mut app = logged_in(&b, "app");
@@ -86,6 +87,11 @@ fn batch_respects_permissions_and_the_turn_of_blocked_clients() {
     assert!(replies[2].starts_with("NOPERM") && replies[3].contains("ACL") && replies[4] == "3", "{replies:?}");
     let replies = app.run_pipeline(&["INCR mine:n", script]);
     assert!(replies[1].contains("ACL") && b.client().run("EXISTS other") == "0", "{replies:?}");
+
+    // A retry of both would give the new key a TTL.
+    let before = metric(&b, "batched_commands_total");
+    assert_eq!(b.client().run_pipeline(&["EXPIRE new 100", "SADD new member"]), ["0", "1"]);
+    assert_eq!(metric(&b, "batched_commands_total"), before);
 
     let mut blocked = c.client();
     send(&mut blocked, &["BLPOP jobs 30"]);

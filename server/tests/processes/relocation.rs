@@ -8,11 +8,11 @@ use crate::support::{Client, Process, in_memory, logged_in};
 fn wake_ups(node: &Process) -> BTreeMap<String, u64> {
     let process = node.client().info("process_id");
     let mut counts = BTreeMap::new();
-    for task in std::fs::read_dir(format!("/proc/{process}/task")).unwrap() {
-        let status = std::fs::read_to_string(task.unwrap().path().join("status")).unwrap_or_default();
+    for task in std::fs::read_dir(format!("/proc/{process}/task")).expect("the node runs") {
+        let status = std::fs::read_to_string(task.expect("a thread").path().join("status")).unwrap_or_default();
         let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         if field("Name:").starts_with("worker-") {
-            counts.insert(field("Name:").to_owned(), field("voluntary_ctxt_switches:").parse().unwrap());
+            counts.insert(field("Name:").to_owned(), field("voluntary_ctxt_switches:").parse().expect("a number"));
         }
     }
     counts

@@ -131,11 +131,7 @@ impl Core {
         if self.is_write_overtaken(pending.partition, ticket) {
             return None;
         }
-        if self.has_reads(&request) {
-            // A history has room for the first event of only one attempt.
-            if self.attempts.is_retry(pending.origin) || !self.handovers.is_enabled {
-                return None;
-            }
+        if self.has_reads(&request) && !self.attempts.is_retry(pending.origin) {
             let first = self.first_event_of(pending.partition, ticket)?;
             self.attempts.history_mut(pending.origin).must_not_see = Some(first);
         }

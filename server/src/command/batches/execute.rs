@@ -16,15 +16,20 @@ use crate::request::batch::{Executed, Header, stopped_at};
 use crate::request::error::as_execabort;
 use crate::resp::{Reply, Scan, Scanner};
 
-/// A batch that runs alone ends once its replies have this size, or its scripts have taken this long.
+/// A batch that runs alone ends once its replies have this size, or its scripts have taken this long. It also ends before a read
+/// with a larger reply, which the client's node may then take from its own copy.
 const MAX_REPLY_BYTES: usize = 256 * 1024;
 const MAX_SCRIPT_TIME: Duration = Duration::from_millis(20);
+/// Half of what a link to a peer queues.
+const MAX_RETRY_REPLY_BYTES: usize = 64 * 1024 * 1024;
 
 /// The first capacity for the replies.
 const USUAL_REPLY_BYTES: usize = 512;
 
 const OVERTAKEN_READ: &str =
     "NOQUORUM the coordinator has failed, and may have executed a later write to this key; nothing was changed";
+const LARGE_RETRIED_READ: &str =
+    "NOQUORUM the coordinator has failed, and this reply is too large for the retry of a pipeline; nothing was changed";
 
 /// Executes the commands of a batch, and returns its encoded result.
 ///
@@ -64,6 +69,8 @@ struct Run<'n> {
     /// The replies for `EXEC`, since `MULTI`.
     transaction: Option<Vec<Reply>>,
     script_time: Duration,
+    /// Whether a read was left out for its size.
+    has_large_read: bool,
 }
 
 impl<'n> Run<'n> {
@@ -77,12 +84,24 @@ impl<'n> Run<'n> {
             replies: Vec::with_capacity(USUAL_REPLY_BYTES),
             transaction: None,
             script_time: Duration::ZERO,
+            has_large_read: false,
         }
     }
 
     fn ends_early(&self) -> bool {
         let is_long = self.replies.len() > MAX_REPLY_BYTES || self.script_time > MAX_SCRIPT_TIME;
-        is_long && self.header.runs_alone && self.transaction.is_none()
+        let may_end = self.header.runs_alone && !self.header.is_retry && self.transaction.is_none();
+        self.has_large_read || (is_long && may_end)
+    }
+
+    fn has_room_for(&self, read: &Reply) -> bool {
+        // A retry cannot end early, so it gets more room before it refuses reads.
+        let room = if self.header.is_retry {
+            MAX_RETRY_REPLY_BYTES.saturating_sub(self.replies.len())
+        } else {
+            MAX_REPLY_BYTES
+        };
+        read.size_bytes() <= room
     }
 
     fn execute_next(&mut self, arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
@@ -95,12 +114,16 @@ impl<'n> Run<'n> {
             "EXEC" => Reply::Array(self.transaction.take().ok_or(Failure::NotUnderstood)?),
             _ => {
                 let reply = self.execute_on_keys(command, arguments, keys)?;
-                match &mut self.transaction {
-                    Some(replies) => {
-                        replies.push(reply);
-                        Reply::status("QUEUED")
-                    }
-                    None => reply,
+                if let Some(replies) = &mut self.transaction {
+                    replies.push(reply);
+                    Reply::status("QUEUED")
+                } else if command.has(Flags::WRITE) || self.has_room_for(&reply) {
+                    reply
+                } else if self.header.is_retry {
+                    Reply::error(LARGE_RETRIED_READ)
+                } else {
+                    self.has_large_read = true;
+                    return Ok(());
                 }
             }
         };

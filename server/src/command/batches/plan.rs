@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use replica::{ByteString, Capabilities, Exposure, Operation, PartitionId, Request, Write};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::authorize::check_quietly;
 use crate::command::data::blocking;
@@ -157,6 +158,8 @@ struct Plan<'p> {
     parts: Vec<Part>,
     text: Vec<u8>,
     transaction: Option<Transaction>,
+    /// The hashes of the keys whose TTLs its retryable commands set.
+    keys_with_ttls: Vec<u64>,
 }
 
 impl<'p> Plan<'p> {
@@ -171,6 +174,7 @@ impl<'p> Plan<'p> {
             parts: Vec::with_capacity(USUAL_COMMANDS),
             text: Vec::with_capacity(bytes),
             transaction: None,
+            keys_with_ttls: Vec::new(),
         }
     }
 
@@ -199,6 +203,9 @@ impl<'p> Plan<'p> {
     fn add_keyed(&mut self, command: &Command, arguments: &Arguments<'_>) -> Option<Role> {
         let role = role_of(command, arguments)?;
         let keys = self.keys_at_home(command, arguments)?;
+        if self.is_retryable != Some(false) {
+            self.order_ttls(role, &keys)?;
+        }
         let is_blind = command.has(Flags::BLIND_WRITE) && !has_condition(command, arguments);
         let header = &mut self.progress.header;
         header.is_blind &= is_blind;
@@ -256,6 +263,17 @@ impl<'p> Plan<'p> {
         Some(keys)
     }
 
+    /// Refuses a write behind a new TTL of its key. The write may create the key, to which a retry would then give that TTL.
+    fn order_ttls(&mut self, role: Role, keys: &[&[u8]]) -> Option<()> {
+        let mut hashes = keys.iter().map(|key| xxh3_64(key));
+        if role == Role::SetsTtl {
+            self.keys_with_ttls.extend(hashes);
+        } else if role != Role::Read && !self.keys_with_ttls.is_empty() {
+            return hashes.all(|hash| !self.keys_with_ttls.contains(&hash)).then_some(());
+        }
+        Some(())
+    }
+
     fn add_write(&mut self, is_retryable: bool) -> Option<()> {
         if *self.is_retryable.get_or_insert(is_retryable) == is_retryable { Some(()) } else { None }
     }
@@ -308,8 +326,11 @@ impl<'p> Plan<'p> {
     fn finish(mut self, at: Progress) -> Option<Batch> {
         let (partition, first_key) = self.home?;
         // A retry must find an owner with a whole copy, which this node then is.
-        let is_owner = self.node.view().replicas(partition).serving.contains(&self.node.id);
-        if at.parts == 0 || !is_owner {
+        let view = self.node.view();
+        let is_owner = view.replicas(partition).serving.contains(&view.me);
+        // A coordinator that is reached through another node may run an earlier release.
+        let takes_batches = |node| node == view.me || self.node.peers.has(node, Capabilities::BATCHES);
+        if at.parts == 0 || !is_owner || !view.coordinator(partition).is_some_and(takes_batches) {
             return None;
         }
         self.parts.truncate(at.parts);

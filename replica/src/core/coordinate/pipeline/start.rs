@@ -273,9 +273,12 @@ impl Core {
             }
             Decision::Execute(task) => {
                 if let Operation::Write(Write::Call(call)) = &mut request.operation
-                    && self.could_see_later_write(origin, task.partition)
+                    && let Some(history) = self.attempts.history(origin).filter(|it| !it.abandoned.is_empty())
                 {
-                    self.procedures.follow_own_writes(call);
+                    // A history has the first event of only one attempt.
+                    let is_first_retry = history.abandoned.len() == 1;
+                    self.procedures
+                        .mark_retry(call, !is_first_retry || self.could_see_later_write(origin, task.partition));
                 }
                 if let Some(request) = self.try_fast(turn, caller, request) {
                     self.execute(turn, Task { timeout_ms, ..task }, *request);
