@@ -9,8 +9,8 @@
 //! so that a reader never waits on a damaged length. An empty payload is a heartbeat. A bad checksum closes the
 //! connection before any of the frame is used; its contents are lost, as on any network.
 //!
-//! With `Capabilities::COMPACT_FRAMES` a byte comes first. If it is 0, that header follows. Otherwise it is one more than the length,
-//! and only the checksum and the send time follow. The checksum then covers both, since so short a wait does no harm.
+//! With `Capabilities::COMPACT_FRAMES` three bytes come first: one more than the length, the milliseconds since the last frame, and
+//! a check of both. Only the checksum follows them. If either number does not fit, both are 0, and the whole header follows.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ const MIN_BYTES_PER_S: usize = 128 * 1024;
 pub(super) const INITIAL_BYTES: usize = 320;
 /// Length and checksum.
 pub(super) const HEAD_BYTES: usize = 8;
-/// The first byte of a frame that is too long for the short header.
+/// The first byte of a frame that has the whole header.
 const LONG_HEADER: u8 = 0;
 /// A heartbeat: an empty payload and its checksum.
 pub(super) const HEARTBEAT: &[u8] = &[0; HEAD_BYTES];
@@ -214,14 +214,15 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
     let checksum = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) ^ sequence.next_mask();
     let sent_ms = sequence.transit().map(|transit| transit.elapsed_ms(Instant::now()));
     if sequence.has_short_headers() {
-        let first = u8::try_from(payload.len() + 1).unwrap_or(LONG_HEADER);
-        out.push(first);
-        if let Some(sent_ms) = sent_ms.filter(|_| first != LONG_HEADER) {
-            out.extend_from_slice(&(checksum ^ short_header_checksum(first, sent_ms)).to_le_bytes());
-            out.extend_from_slice(&sent_ms.to_le_bytes());
+        let now_ms = sent_ms.unwrap_or_default();
+        let gap_ms = now_ms.wrapping_sub(std::mem::replace(&mut sequence.last_sent_ms, now_ms));
+        if let (Ok(first), Ok(gap_ms)) = (u8::try_from(payload.len() + 1), u8::try_from(gap_ms)) {
+            out.extend_from_slice(&short_header(first, gap_ms));
+            out.extend_from_slice(&checksum.to_le_bytes());
             out.extend_from_slice(payload);
             return;
         }
+        out.extend_from_slice(&short_header(LONG_HEADER, 0));
     }
 
     let start = out.len();
@@ -237,8 +238,8 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
     out.extend_from_slice(payload);
 }
 
-fn short_header_checksum(first: u8, sent_ms: u32) -> u32 {
-    crc32fast::hash(&(u64::from(first) << 32 | u64::from(sent_ms)).to_le_bytes())
+fn short_header(first: u8, gap_ms: u8) -> [u8; 3] {
+    [first, gap_ms, !(first ^ gap_ms)]
 }
 
 /// The fields of either header.
@@ -249,18 +250,24 @@ struct Header {
 }
 
 async fn read_header(stream: &mut (impl AsyncRead + Unpin), sequence: &mut Sequence) -> std::io::Result<Header> {
-    let first = if sequence.has_short_headers() { stream.read_u8().await? } else { LONG_HEADER };
-    if first != LONG_HEADER {
-        let checksum = stream.read_u32_le().await?;
-        let sent_ms = stream.read_u32_le().await?;
-        let checksum = checksum ^ short_header_checksum(first, sent_ms);
-        return Ok(Header { len: usize::from(first - 1), checksum, sent_ms });
+    let damaged = || invalid("a frame header has a bad checksum: it was damaged");
+    if sequence.has_short_headers() {
+        let mut short = [0; 3];
+        stream.read_exact(&mut short).await?;
+        let [first, gap_ms, _] = short;
+        if short != short_header(first, gap_ms) {
+            return Err(damaged());
+        }
+        if first != LONG_HEADER {
+            let sent_ms = sequence.last_sent_ms.wrapping_add(gap_ms.into());
+            return Ok(Header { len: usize::from(first - 1), checksum: stream.read_u32_le().await?, sent_ms });
+        }
     }
     let mut head = [0; HEAD_BYTES + 4];
     let head_bytes = HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 };
     stream.read_exact(&mut head[..head_bytes]).await?;
     if sequence.has_heartbeats() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
-        return Err(invalid("a frame header has a bad checksum: it was damaged"));
+        return Err(damaged());
     }
     let [len, checksum, sent_ms] =
         [0, 4, 8].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
@@ -305,6 +312,7 @@ async fn read_payload(
 ) -> std::io::Result<Vec<u8>> {
     let silence_limit = sequence.silence_limit;
     let Header { len, checksum, sent_ms } = unless_silent(silence_limit, read_header(stream, sequence)).await?;
+    sequence.last_sent_ms = sent_ms;
     if let Some(transit) = sequence.transit() {
         transit.note(Instant::now(), sent_ms);
     }
@@ -420,20 +428,38 @@ mod tests {
     /// A flipped bit in a length must not leave both ends waiting for bytes that never come.
     #[test]
     fn damaged_length_fails_the_header_checksum_without_waiting_for_a_payload() {
-        let sequence = || Sequence::new(7, Capabilities::OURS);
-        let mut out = Vec::new();
-        append(&mut out, HEARTBEAT, &mut sequence());
-        let beats = out.len();
-        let mut writes = sequence();
-        out.clear();
-        [HEARTBEAT, &encode(&beat())].iter().for_each(|frame| append(&mut out, frame, &mut writes));
-        assert!(matches!(decode_next(&out, &mut sequence()), Ok(PeerFrame::Gossip(_))), "beats are passed over");
-        for bit in 0..32 {
-            let mut damaged = out.clone();
-            damaged[beats + bit / 8] ^= 1 << (bit % 8);
-            let why = decode_next(&damaged, &mut sequence()).unwrap_err();
-            assert!(why.to_string().contains("a frame header"), "{why}");
+        let earlier = Capabilities(Capabilities::OURS.0 & !Capabilities::COMPACT_FRAMES.0);
+        let long = PeerFrame::UsedKeys(vec![u64::MAX; 100]);
+        let cases = [(earlier, beat(), 32), (Capabilities::OURS, beat(), 24), (Capabilities::OURS, long, 56)];
+        for (capabilities, frame, checked_bits) in cases {
+            let sequence = || Sequence::new(7, capabilities);
+            let mut writes = sequence();
+            let mut out = Vec::new();
+            append(&mut out, HEARTBEAT, &mut writes);
+            let beats = out.len();
+            append(&mut out, &encode(&frame), &mut writes);
+            assert!(decode_next(&out, &mut sequence()).is_ok(), "beats are passed over");
+            for bit in 0..checked_bits {
+                let mut damaged = out.clone();
+                damaged[beats + bit / 8] ^= 1 << (bit % 8);
+                let why = decode_next(&damaged, &mut sequence()).unwrap_err();
+                assert!(why.to_string().contains("a frame header"), "{why}");
+            }
         }
+    }
+
+    #[test]
+    fn reader_has_the_send_time_of_each_frame_whichever_header_that_has() {
+        let mut writes = Sequence::new(7, Capabilities::OURS);
+        let mut reads = Sequence::new(7, Capabilities::OURS);
+        for pause_ms in [0, 20, 300, 20] {
+            std::thread::sleep(std::time::Duration::from_millis(pause_ms));
+            let mut out = Vec::new();
+            append(&mut out, &encode(&beat()), &mut writes);
+            decode_next(&out, &mut reads).unwrap();
+            assert_eq!(reads.last_sent_ms, writes.last_sent_ms);
+        }
+        assert!(reads.last_sent_ms >= 340);
     }
 
     quickcheck! {

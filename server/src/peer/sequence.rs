@@ -18,6 +18,8 @@ pub(crate) struct Sequence {
     position: u64,
     has_heartbeats: bool,
     has_short_headers: bool,
+    /// The send time of the last frame, from which a short header counts.
+    pub(super) last_sent_ms: u32,
     /// The node that writes the frames, which its compact bundles do not name.
     pub(crate) sender: Option<NodeId>,
     /// Measures transit times, if frames carry their send time.
@@ -33,7 +35,16 @@ impl Sequence {
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
         let has_heartbeats = theirs.has(Capabilities::WATCHED);
         let has_short_headers = has_heartbeats && transit.is_some() && theirs.has(Capabilities::COMPACT_FRAMES);
-        Self { salt, position: 0, has_heartbeats, has_short_headers, sender: None, transit, silence_limit: None }
+        Self {
+            salt,
+            position: 0,
+            has_heartbeats,
+            has_short_headers,
+            last_sent_ms: 0,
+            sender: None,
+            transit,
+            silence_limit: None,
+        }
     }
 
     /// Creates the sequence for the handshake, which is not numbered.

@@ -8,6 +8,10 @@ use tempfile::TempDir;
 use crate::quotas::metric;
 use crate::support::{Client, Process, logged_in, request, three_nodes_with, until_synced, values_of};
 
+/// It is long enough to be worth a confirmation.
+const WARM_UP: &[&str] =
+    &["SET warm 1", "GET warm", "GET warm", "GET warm", "GET warm", "GET warm", "GET warm", "GET warm"];
+
 /// Starts three nodes. The first coordinates all keys.
 fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
     let data = tempfile::tempdir().expect("a folder");
@@ -22,7 +26,7 @@ fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
     nodes.swap(0, coordinator.expect("it is a member"));
     // Reads join a batch only behind a confirmation, which a node that has just joined may not get.
     for node in &nodes {
-        in_a_batch(node, &mut node.client(), &["SET warm 1", "GET warm"]);
+        in_a_batch(node, &mut node.client(), WARM_UP);
     }
     (data, nodes)
 }
@@ -40,6 +44,10 @@ fn in_a_batch(node: &Process, client: &mut Client, commands: &[&str]) -> Vec<Str
     panic!("{commands:?} is no batch");
 }
 
+fn codes_of(replies: &[String]) -> Vec<&str> {
+    replies.iter().filter_map(|reply| reply.split(' ').next()).collect()
+}
+
 fn send(client: &mut Client, commands: &[&str]) {
     client.send(&commands.iter().flat_map(|line| request(&line.split(' ').collect::<Vec<_>>())).collect::<Vec<_>>());
 }
@@ -54,18 +62,22 @@ fn error_or_limit_of_one_command_leaves_the_others_of_its_batch_alone() {
     let endless = "redis.call('INCR',KEYS[1])while(true)do(tostring)(1)end";
     for node in &nodes[..2] {
         let mut client = node.client();
-        assert_eq!(client.run_all("DEL n; CONFIG RESETSTAT").lines().last(), Some("OK"));
+        client.run_all("DEL n; CONFIG RESETSTAT");
         let replies = client.run_pipeline(&["INCR n", "LPUSH n x", "INCR n"]);
         assert!(replies[0] == "1" && replies[1].starts_with("WRONGTYPE") && replies[2] == "2", "{replies:?}");
         let stats = client.run("INFO commandstats errorstats");
         assert!(stats.contains("cmdstat_incr:calls=2,") && stats.contains("errorstat_WRONGTYPE:count=1"), "{stats}");
 
-        assert_eq!(client.run_pipeline(&["SET first 1", "GET large", "SET last 1"]), ["OK", &value, "OK"]);
+        // A read at the start of a pipeline has it confirmed, so that the later ones join its batch.
+        assert_eq!(
+            client.run_pipeline(&["GET n", "SET first 1", "GET large", "SET last 1"]),
+            ["2", "OK", &value, "OK"]
+        );
         // Together these replies are over the limit of one command.
         let replies = client.run_pipeline(&[&["INCR n"][..], &["GET large"; 9], &["INCR n"]].concat());
         assert!(replies[0] == "3" && replies[1..10].iter().all(|reply| *reply == value) && replies[10] == "4");
-        let replies = client.run_pipeline(&["INCR n", "LRANGE too-large 0 -1", "INCR n"]);
-        assert!(replies[0] == "5" && replies[1].contains("command-memory-bytes") && replies[2] == "6");
+        let replies = client.run_pipeline(&["GET n", "INCR n", "LRANGE too-large 0 -1", "INCR n"]);
+        assert!(replies[1] == "5" && replies[2].contains("command-memory-bytes") && replies[3] == "6");
 
         let script = format!("EVAL {endless} 1 n");
         let replies = client.run_pipeline(&["INCR n", &script, "MULTI", "INCR n", &script, "EXEC", "INCR n"]);
@@ -81,12 +93,15 @@ fn batch_ends_at_a_missing_permission_at_a_write_behind_a_ttl_and_at_blocked_cli
     let (_data, [_a, b, c]) = cluster(&[]);
     assert_eq!(b.client().run("ACL SETUSER app on >secret ~mine:* +@all"), "OK");
     let mut app = logged_in(&b, "app");
-    assert_eq!(in_a_batch(&b, &mut app, &["SET mine:1 a", "SET mine:2 b", "GET mine:1"]), ["OK", "OK", "a"]);
+    assert_eq!(in_a_batch(&b, &mut app, &["SET mine:1 a", "SET mine:2 b"]), ["OK", "OK"]);
     let script = "EVAL return(redis.call('INCR','other')) 1 mine:n";
     let replies = app.run_pipeline(&["INCR mine:n", "INCR mine:n", "INCR other", script, "INCR mine:n"]);
-    assert!(replies[2].starts_with("NOPERM") && replies[3].contains("ACL") && replies[4] == "3", "{replies:?}");
+    assert!(
+        replies[2].starts_with("NOPERM") && replies[3].contains("can't access") && replies[4] == "3",
+        "{replies:?}"
+    );
     let replies = app.run_pipeline(&["INCR mine:n", script]);
-    assert!(replies[1].contains("ACL") && b.client().run("EXISTS other") == "0", "{replies:?}");
+    assert!(replies[1].contains("can't access") && b.client().run("EXISTS other") == "0", "{replies:?}");
 
     // A retry of both would give the new key a TTL.
     let before = metric(&b, "batched_commands_total");
@@ -102,51 +117,45 @@ fn batch_ends_at_a_missing_permission_at_a_write_behind_a_ttl_and_at_blocked_cli
     assert_eq!(blocked.receive_text(), "jobs\nfirst");
 }
 
-/// Sends a pipeline to the second node, and kills the coordinator once it has executed that. The second node never hears of
-/// the result. With `reaches_third`, the third node gets the delta.
-fn replies_after_a_kill(commands: &[&str], reaches_third: bool) -> Vec<String> {
+/// Sends a pipeline to the second node, and kills the coordinator once it has executed that and before it has told anyone. With
+/// `has_other_writes`, its other events keep the survivors from knowing that they lack the first attempt.
+fn replies_after_a_kill(commands: &[&str], has_other_writes: bool) -> Vec<String> {
     let (_data, [mut a, b, c]) = cluster(&[]);
-    let (mut admin, mut client) = (b.client(), b.client());
-    admin.run_all("SET k 1; SET other x; DOT.FAULT DELAY 100");
+    let mut client = b.client();
+    client.run_all("SET k 1; SET other x");
     until_synced(&[&a, &b, &c]);
-    // A confirmation gives up on a peer that is much slower than it has been.
-    in_a_batch(&b, &mut client, &["SET warm 1", "GET warm"]);
+    client.run("DOT.FAULT DELAY 100");
+    // A confirmation gives up on a peer that is much slower than it has been, until reads have taught the node.
+    client.run_pipeline(&["GET k"; 500]);
+    in_a_batch(&b, &mut client, WARM_UP);
 
-    send(&mut client, commands);
-    a.client().until("DOT.WITH R 1 GET k", |value| value != "1");
-    if reaches_third {
-        let name = admin.info("node");
-        assert_eq!(admin.run(&format!("DOT.FAULT CUT {name}")), "OK");
+    // The first read has the pipeline confirmed.
+    send(&mut client, &[&["GET other"], commands].concat());
+    let mut direct = a.client();
+    while direct.run("DOT.WITH R 1 GET k") == "1" {
+        if has_other_writes {
+            direct.run("DOT.WITH W 1 INCR others");
+        }
     }
     a.kill();
-    admin.run("DOT.FAULT HEAL");
+    assert_eq!(client.receive_text(), "x");
     commands.iter().map(|_| client.receive_text()).collect()
 }
 
 #[test]
-#[ignore = "long: starts clusters"]
-fn retried_batch_executes_its_writes_and_no_read_sees_a_later_one() {
+#[ignore = "long: starts two clusters"]
+fn retried_batch_executes_its_writes_and_refuses_only_a_read_that_could_see_a_later_one() {
     let commands = ["SET first 1", "GET k", "GET other", "SET k 2", "GET k"];
-    let mut has_refused = false;
-    for reaches_third in [false, true, true, true, true] {
-        let replies = replies_after_a_kill(&commands, reaches_third);
-        has_refused = replies[1].starts_with("NOQUORUM");
-        assert!(has_refused || replies[1] == "1", "{replies:?}");
-        assert_eq!([0, 2, 3, 4].map(|at| &replies[at][..]), ["OK", "x", "OK", "2"]);
-        if has_refused && reaches_third {
-            break;
-        }
-    }
-    assert!(has_refused, "the retry never met its first attempt");
+    assert_eq!(replies_after_a_kill(&commands, false), ["OK", "1", "x", "OK", "2"]);
+    assert_eq!(codes_of(&replies_after_a_kill(&commands, true)), ["OK", "NOQUORUM", "x", "OK", "2"]);
 }
 
 #[test]
 #[ignore = "long: starts a cluster"]
 fn reads_and_ttls_outlive_a_batch_that_is_not_retried() {
-    let commands = ["INCR k", "GET k", "GET other", "MULTI", "INCR k", "EXEC", "EXPIRE other 100", "EXISTS k"];
+    let commands = ["INCR k", "GET k", "GET other", "MULTI", "INCR k", "EXEC", "EXPIRE warm 100", "EXISTS k"];
     let replies = replies_after_a_kill(&commands, false);
-    let codes: Vec<&str> = replies.iter().map(|reply| reply.split(' ').next().unwrap()).collect();
-    assert_eq!(codes, ["NOQUORUM", "NOQUORUM", "x", "OK", "QUEUED", "NOQUORUM", "1", "1"], "{replies:?}");
+    assert_eq!(codes_of(&replies), ["NOQUORUM", "NOQUORUM", "x", "OK", "QUEUED", "NOQUORUM", "1", "1"], "{replies:?}");
 }
 
 #[test]

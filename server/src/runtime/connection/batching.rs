@@ -11,6 +11,8 @@ use crate::resp::Reply;
 use crate::runtime::batch::{Batches, Rest, SentBatch};
 use crate::runtime::connection::Connection;
 
+const MIN_CONFIRMED_OPERATIONS: usize = 8;
+
 /// A connection's state of batching.
 #[derive(Default)]
 pub(super) struct Batching {
@@ -93,7 +95,9 @@ impl Connection {
         }
 
         if batch.header.has_reads && !self.direct.is_confirmed(batch.partition) {
-            if !self.confirm_partition(batch.partition) {
+            // The confirmation adds a round trip, which only a longer batch on a short link makes up for.
+            let pays = batch.operations() >= MIN_CONFIRMED_OPERATIONS && !self.node.view().has_zones();
+            if !pays || !self.confirm_partition(batch.partition) {
                 return Batched::No;
             }
             self.batching.unconfirmed = Some((position, batch));

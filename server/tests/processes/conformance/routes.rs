@@ -115,8 +115,8 @@ fn batches_on_three_nodes_match_the_general_route() {
         while !rest.is_empty() {
             let some;
             (some, rest) = rest.split_at(rng.usize(1..9).min(rest.len()));
-            // A write of either kind begins a batch that the next commands can join.
-            let mut lines = vec![rng.choice(["SET first 1", "INCR first"]).unwrap()];
+            // The read has the pipeline confirmed. A write of either kind then begins a batch that the next commands can join.
+            let mut lines = vec!["GET first", rng.choice(["SET first 1", "INCR first"]).unwrap()];
             lines.extend(some.iter().map(String::as_str));
             client.send(&lines.iter().flat_map(|line| crate::support::request(&words(line))).collect::<Vec<_>>());
             for line in &lines {
