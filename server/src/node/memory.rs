@@ -16,8 +16,8 @@ use crate::resp::Reply;
 const EMPTY_BYTES: u64 = 1 << 20;
 /// The memory of a record in the table besides its bytes.
 const RECORD_BYTES: u64 = 12;
-/// About the size of the cache that a processor core has to itself.
-const PROCESSOR_CACHE_BYTES: u64 = 1024 * 1024;
+/// About the size of a processor's last cache. With fewer keys than that, prefetching them costs more than it saves.
+const PROCESSOR_CACHE_BYTES: u64 = 16 * 1024 * 1024;
 /// Spare room and fragmentation add at least this part to the records of a table.
 const SPARE_DIVISOR: u64 = 2;
 /// The longest that a command waits for a checkpoint. After that the disk's backlog limits the writers.
