@@ -24,11 +24,15 @@ fn cluster(flags: &[&str]) -> (TempDir, [Process; 3]) {
     let explained = client.run("DOT.EXPLAIN k");
     let coordinator = ["a", "b", "c"].iter().position(|name| *name == values_of(&explained, "preference-list")[0]);
     nodes.swap(0, coordinator.expect("it is a member"));
-    // Reads join a batch only behind a confirmation, which a node that has just joined may not get.
-    for node in &nodes {
+    until_all_send_batches(&nodes);
+    (data, nodes)
+}
+
+/// Waits for the end of the move into one slot, and for the confirmations that a node which has just joined may not get.
+pub(crate) fn until_all_send_batches(nodes: &[Process]) {
+    for node in nodes {
         in_a_batch(node, &mut node.client(), WARM_UP);
     }
-    (data, nodes)
 }
 
 /// Repeats a pipeline until all of it has been one batch, and returns those replies.
