@@ -64,6 +64,13 @@ impl Hint {
         self.0 |= u64::from((index + 1) as u8).unbounded_shl(8 * depth);
     }
 
+    /// Returns the hint for the slot before this one's in the same leaf.
+    #[inline]
+    pub(crate) fn previous(self) -> Self {
+        let Some(highest_bit) = self.0.checked_ilog2() else { return self };
+        Self(self.0 - (1 << (highest_bit / 8 * 8)))
+    }
+
     /// Takes the next index, which is out of every range if there is none.
     #[inline]
     fn next(&mut self) -> usize {

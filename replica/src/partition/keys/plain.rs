@@ -61,10 +61,8 @@ impl Keys<'_, '_> {
         }
         let mut left = ranks.end - ranks.start;
         self.txn.check_budget(left)?;
-        let at_first = Read::Slice { kind, from: ranks.start as i64, to: ranks.start as i64 };
-        let first = if ranks.start == 0 { None } else { Some(self.read(key, &at_first)?) };
-        let start =
-            first.as_ref().and_then(|found| found.of(kind).next()).map_or(Start::First, |(name, _)| Start::From(name));
+        let first = if ranks.start == 0 { None } else { self.name_at(key, kind, ranks.start)? };
+        let start = first.as_deref().map_or(Start::First, Start::From);
         self.walk_values(key, kind, start, &mut |name, values| {
             let value = values.first().map_or(&[][..], |winner| winner);
             if self.charge_cell(name.len() + value.len()).is_err() {
@@ -75,6 +73,18 @@ impl Keys<'_, '_> {
             if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         self.memory_meter.charge(0).map(|()| own_kind)
+    }
+
+    /// Returns the name of the cell at this position in the order of names.
+    fn name_at(&self, key: &[u8], kind: CellKind, position: u64) -> Result<Option<Vec<u8>>, StoreError> {
+        let stored = self.locate(key)?;
+        let is_indexed = self.partitions.current().caches.rank_indexes.borrow().has(&stored, kind);
+        // The index of a sorted set is in the order of scores.
+        if is_indexed && kind != CellKind::Score {
+            return Ok(self.at_places(key, kind, position..position + 1)?.pop().map(|(name, _)| name));
+        }
+        let found = self.read(key, &Read::Slice { kind, from: position as i64, to: position as i64 })?;
+        Ok(found.of(kind).next().map(|(name, _)| name.to_vec()))
     }
 
     /// Returns the type of a key, and the winning value of one of its cells if the key has the cell's type. The value of a
