@@ -11,6 +11,7 @@ pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod lane;
 pub(crate) mod queries;
+pub(crate) mod reader;
 pub(crate) mod sequence;
 pub(crate) mod transit;
 mod turn;

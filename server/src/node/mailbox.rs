@@ -14,6 +14,7 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::copies::CopyRequest;
 use crate::peer::CreditGuard;
+use crate::peer::reader::Loan;
 use crate::peer::transit::TransitDelay;
 use crate::storage::disk::Progress;
 
@@ -107,6 +108,8 @@ pub enum ToWorker {
     Describe(CopyRequest),
     /// A connection of another worker, with its state.
     Adopt(Box<dyn std::any::Any + Send>),
+    /// Read a peer's connection, in place of the network thread.
+    Read(Loan),
 }
 
 /// The messages of one frame from another node.

@@ -27,6 +27,7 @@ use crate::peer::frame::{
 };
 use crate::peer::handshake::{FORMAT, Hello, MAGIC, Reply, Versions, Welcome, incompatibility};
 use crate::peer::lane::Lane;
+use crate::peer::reader::{self, Loan, SharedSocket};
 use crate::peer::sequence::Sequence;
 use crate::peer::{
     CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
@@ -97,8 +98,14 @@ async fn serve(stream: TcpStream, from: SocketAddr, cancel: Rc<Notify>, node: Ar
     }
 }
 
+/// An incoming connection.
+enum Incoming {
+    Plain(TcpStream),
+    Encrypted(Box<dyn Duplex>),
+}
+
 /// A connection after a successful handshake.
-type AcceptedPeer = (Box<dyn Duplex>, Hello, Sequence);
+type AcceptedPeer = (Incoming, Hello, Sequence);
 
 /// Performs the handshake. Returns `None` if the caller closes without sending, as a reachability probe does.
 async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<AcceptedPeer>> {
@@ -108,11 +115,15 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
     }
     configure_socket(&stream, &node.view())?;
     let tls = node.certificates.for_nodes();
-    let (mut stream, cert_refusal): (Box<dyn Duplex>, _) = match &tls {
-        Some(tls) => tls.accept(stream).await?,
-        None => (Box::new(stream), None),
+    let (mut incoming, cert_refusal) = match &tls {
+        Some(tls) => tls.accept(stream).await.map(|(stream, refusal)| (Incoming::Encrypted(stream), refusal))?,
+        None => (Incoming::Plain(stream), None),
     };
-    let (hello, appended) = read_hello(&mut stream).await?;
+    let stream: &mut dyn Duplex = match &mut incoming {
+        Incoming::Plain(stream) => stream,
+        Incoming::Encrypted(stream) => stream,
+    };
+    let (hello, appended) = read_hello(stream).await?;
     let is_trusted = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
     let remote_refusal = (!is_trusted && !from.to_canonical().is_loopback()).then(|| {
         "this node accepts other machines only with mutual TLS (--peer-tls-cert), or if started with --unprotected"
@@ -154,7 +165,7 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
         node.clock.hear_first(hello.node, reading);
     }
     let sequence = Sequence::new(salt, hello.capabilities);
-    Ok(Some((stream, hello, sequence)))
+    Ok(Some((incoming, hello, sequence)))
 }
 
 /// Probes an address, and returns the reason if it accepts no connection.
@@ -179,11 +190,11 @@ async fn unreachable_refusal(node: &Node, hello: &Hello) -> Option<String> {
     ))
 }
 
-async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<(Hello, Vec<u8>)> {
+async fn read_hello(mut stream: &mut dyn Duplex) -> std::io::Result<(Hello, Vec<u8>)> {
     let mut head = [0; MAGIC.len() + 1];
     stream.read_exact(&mut head).await?;
     match head.split_last() {
-        Some((version, magic)) if magic == MAGIC && *version == FORMAT => read_handshake(stream).await,
+        Some((version, magic)) if magic == MAGIC && *version == FORMAT => read_handshake(&mut stream).await,
         Some((version, magic)) if magic == MAGIC => Err(invalid(format!(
             "it uses handshake format {version}, this node format {FORMAT}: their releases are incompatible"
         ))),
@@ -194,7 +205,7 @@ async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<(Hello, Vec
 async fn serve_peer(peer: AcceptedPeer, node: &Arc<Node>) {
     let from = peer.1.node;
     let connection = node.peers.next_id();
-    if let Err(why) = receive_frames(peer, connection, node).await {
+    if let Err(why) = receive(peer, connection, node).await {
         let view = node.view();
         let member = view.members.nodes.contains_key(&from).then(|| view.name(from));
         node.peers.note_disconnect("connection from", member.as_deref(), &why);
@@ -205,17 +216,61 @@ async fn serve_peer(peer: AcceptedPeer, node: &Arc<Node>) {
     }
 }
 
-async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -> std::io::Result<()> {
-    let (stream, hello, mut sequence) = peer;
-    let from = hello.node;
-    sequence.sender = Some(from);
-    let credit = Credit::new(hello.lane);
-    let (stream, writer) = tokio::io::split(stream);
+/// Reads a connection's frames and reports its credit, until it closes.
+async fn receive(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -> std::io::Result<()> {
+    let (incoming, hello, sequence) = peer;
+    let (from, lane) = (hello.node, hello.lane);
+    let credit = Credit::new(lane);
     let reporter = Arc::clone(&credit);
     let has_heartbeats = sequence.has_heartbeats();
+    let link = Link { hello, sequence, credit, connection };
     // Dropping the set ends the task with the connection.
     let mut tasks = JoinSet::new();
+    let stream: Box<dyn Duplex> = match incoming {
+        Incoming::Plain(stream) if lane == Lane::Requests => {
+            let socket = SharedSocket::new(stream)?;
+            let writer = socket.clone();
+            tasks.spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await });
+            let frames = receive_frames(socket.clone(), link, Arc::clone(node));
+            return reader::drive(socket, frames, |loan| lend(node, from, loan)).await;
+        }
+        Incoming::Plain(stream) => Box::new(stream),
+        Incoming::Encrypted(stream) => stream,
+    };
+    let (stream, writer) = tokio::io::split(stream);
     tasks.spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await });
+    receive_frames(stream, link, Arc::clone(node)).await
+}
+
+/// Lends a member's lane to the worker that has all keys, if there is one. Any other worker would wait while that one is busy.
+fn lend(node: &Node, from: NodeId, loan: Loan) -> bool {
+    let worker = match node.slots.only_partition() {
+        Some(partition) => worker_of(partition, node.workers()),
+        None if node.workers() == 1 => 0,
+        None => return false,
+    };
+    if !node.view().members.nodes.contains_key(&from) {
+        return false;
+    }
+    node.send_to_worker(worker, ToWorker::Read(loan));
+    true
+}
+
+/// The state of a connection that its reader needs.
+struct Link {
+    hello: Hello,
+    sequence: Sequence,
+    credit: Arc<Credit>,
+    connection: u64,
+}
+
+async fn receive_frames(stream: impl AsyncRead + Unpin, link: Link, node: Arc<Node>) -> std::io::Result<()> {
+    let Link { hello, mut sequence, credit, connection } = link;
+    let node = &node;
+    let network_thread = std::thread::current().id();
+    let from = hello.node;
+    sequence.sender = Some(from);
+    let has_heartbeats = sequence.has_heartbeats();
     let mut stream = BufReader::with_capacity(64 * 1024, stream);
     sequence.silence_limit = has_heartbeats.then_some(SILENCE_TIMEOUT);
     let is_member = || node.view().members.nodes.contains_key(&from);
@@ -235,6 +290,10 @@ async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -
         let is_split = node.peers.is_split_from(from);
         let now_ms = node.now_ms();
         let is_noted = !is_split && now_ms >= noted_at_ms + NOTE_ALIVE_MS;
+        // A worker that polls this future only passes messages on.
+        if is_noted || !matches!(frame, Received::Messages(_)) {
+            reader::return_to(network_thread).await;
+        }
         if is_noted {
             noted_at_ms = now_ms;
             note_alive(node, &hello, connection, now_ms)?;

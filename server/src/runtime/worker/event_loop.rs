@@ -150,6 +150,7 @@ impl WorkerRef {
             }
             ToWorker::AcceptOwn(stream) => self.accept(UnixStream::from_std(stream).map(Accepted::Own), None, serve),
             ToWorker::Adopt(connection) => self.accept(Ok(Accepted::Relocated(connection)), None, serve),
+            ToWorker::Read(loan) => drop(tokio::task::spawn_local(loan.read())),
             // The requester lives as long as the process.
             ToWorker::Evict(keys, done) => drop(done.send(worker.evict(keys))),
             ToWorker::Release(partitions) => worker.release(partitions),
