@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Process, lua_that_runs_for, three_nodes_with};
+use crate::support::{Process, lua_that_runs_for, three_nodes_with, values_of};
 
 const SCRIPT_TIME: Duration = Duration::from_secs(3);
 
@@ -93,4 +93,38 @@ fn writes_that_exceed_the_credit_of_a_link_wait_for_a_long_script() {
         node.client().pipeline(&keys.iter().map(|key| vec!["APPEND", key, &value]).collect::<Vec<_>>())
     });
     assert_eq!(replies.concat().iter().find(|reply| *reply != "30000"), None);
+}
+
+/// A read takes the locks of other workers, and one of those is held for the whole script.
+#[test]
+#[ignore = "long: waits for scripts"]
+fn reads_of_another_workers_keys_end_before_a_long_script() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = cluster(data.path(), &["--workers", "2", "--spread-keys", "--lua-time-limit", "60000"]);
+    let explain = |key: &str, field: &str| {
+        let explained = nodes[0].client().run(&format!("DOT.EXPLAIN {key}"));
+        values_of(&explained, field)[0].to_owned()
+    };
+    let worker_of = |key: &str| explain(key, "partition").parse::<usize>().unwrap() % 2;
+    let other_keys = (0..).map(|number| format!("key{number}")).filter(|key| worker_of(key) != worker_of("seat"));
+    let reads: Vec<String> = other_keys.take(16).map(|key| format!("GET {key}")).collect();
+    let reads: Vec<&str> = reads.iter().map(String::as_str).collect();
+    let coordinator = ["a", "b", "c"].iter().position(|name| *name == explain("seat", "preference-list")).unwrap();
+    // Some of them are on the worker that stays free.
+    let clients = [(); 4].map(|()| nodes[coordinator].client());
+
+    std::thread::scope(|scope| {
+        let script = lua_that_runs_for(2 * SCRIPT_TIME) + "return redis.call('INCR', KEYS[1])";
+        let mut runner = nodes[coordinator].client();
+        let running = scope.spawn(move || runner.call(&["EVAL", &script, "1", "seat"]));
+        std::thread::sleep(SCRIPT_TIME / 3);
+        let reads = &reads;
+        let readers = clients.map(|mut client| scope.spawn(move || client.run_pipeline(reads)));
+        std::thread::sleep(SCRIPT_TIME);
+        assert!(readers.iter().any(|reader| reader.is_finished()), "all reads wait for the script");
+        assert_eq!(running.join().unwrap(), "1");
+        for reader in readers {
+            assert_eq!(reader.join().unwrap(), ["(nil)"; 16]);
+        }
+    });
 }
