@@ -131,9 +131,16 @@ impl Capabilities {
     pub const BATCHES: Self = Self(1 << 52);
     /// Its shell reads short headers of small frames, and the compact form of small bundles.
     pub const COMPACT_FRAMES: Self = Self(1 << 53);
+    /// Its shell applies the settings and users in the cluster metadata.
+    pub const CLUSTER_SETTINGS: Self = Self(1 << 54);
     /// All capabilities of this build.
-    pub const OURS: Self =
-        Self(Self::DESCRIPTIONS.with_earlier().0 | Self::CONFIRMATIONS.0 | Self::BATCHES.0 | Self::COMPACT_FRAMES.0);
+    pub const OURS: Self = Self(
+        Self::DESCRIPTIONS.with_earlier().0
+            | Self::CONFIRMATIONS.0
+            | Self::BATCHES.0
+            | Self::COMPACT_FRAMES.0
+            | Self::CLUSTER_SETTINGS.0,
+    );
     /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
     pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.

@@ -11,6 +11,7 @@ mod liveness;
 mod metadata;
 pub(crate) mod pings;
 mod probes;
+mod replacement;
 mod staging;
 mod zones;
 

@@ -6,7 +6,8 @@
 //! same plan from those.
 //!
 //! While every owner holds every key, a node that joins beside an unreachable one may be its successor. It gets no partitions
-//! until that owner returns or is replaced, so a replacement moves each replica once, and never counts as growth.
+//! until that owner returns or is replaced, so a replacement moves each replica once, and never counts as growth. In any
+//! cluster, so does a node with the name of an unreachable owner.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +16,13 @@ use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::detours::Detour;
-use crate::layout::{Layout, PartitionSet, equal_shares};
+use crate::layout::{Layout, LayoutChange, PartitionSet, equal_shares};
 use crate::placement::Role;
 
 impl Cluster {
     /// Enables automatic layouts, which give joining nodes their exact share with the fewest moves.
     ///
-    /// They stop once an operator commits a layout. Enable them on every node, since any may become the claimant.
+    /// They stop once an operator commits a layout that does more than remove or replace dead members. Enable them on every node, since any may become the claimant.
     /// Without them, shares are as even as rendezvous hashing makes them.
     #[must_use]
     pub fn with_automatic_layouts(self) -> Self {
@@ -31,7 +32,7 @@ impl Cluster {
     /// Commits a layout of equal shares if one is due and this node is the claimant.
     pub(super) fn commit_equal_shares(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         if self.has_auto_layouts && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due() {
-            let (roles, replicas) = self.automatic_roles();
+            let (roles, replicas) = self.automatic_roles(&self.automatic_owners(&[], &[]));
             let (layout, plan) = equal_shares(&self.members, roles, replicas);
             out.push(ClusterAction::SharedOut(Box::new(plan)));
             self.apply_layout(layout, now_ms, out);
@@ -43,28 +44,69 @@ impl Cluster {
     fn is_claimant(&self) -> bool {
         let nothing = PartitionSet::none();
         let holds = |node: &&NodeId| self.members.nodes.get(node).is_some_and(|member| member.filled != nothing);
-        self.view.alive.iter().find(holds) == Some(&self.me)
-            && 2 * self.view.alive.len() > self.members.current().count()
+        self.view.alive.iter().find(holds) == Some(&self.me) && self.reaches_majority()
     }
 
-    /// Returns the members that an automatic layout gives partitions to: all but the possible successors.
-    pub(super) fn automatic_owners(&self) -> BTreeSet<NodeId> {
+    pub(super) fn reaches_majority(&self) -> bool {
+        2 * self.view.alive.len() > self.members.current().count()
+    }
+
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        self.view.alive.contains(&node) || matches!(self.view.detours.get(&node), Some(Detour::Through(..)))
+    }
+
+    /// Returns the changes that make the next automatic layout, if the staged ones only remove dead members and name their successors.
+    /// That needs a majority: two sides that removed each other must leave their layouts to an operator.
+    pub(super) fn automatic_changes(&self) -> Option<Vec<LayoutChange>> {
+        let mut removed = Vec::new();
+        let mut successors = Vec::new();
+        for change in &self.staged_changes {
+            match change {
+                LayoutChange::Remove(node) => removed.push(*node),
+                LayoutChange::Role(node, role) if *role == self.automatic_role(*node) => successors.push(*node),
+                _ => return None,
+            }
+        }
+        let is_automatic = self.has_auto_layouts && self.members.layouts.are_automatic();
+        if removed.is_empty() || !is_automatic || !self.reaches_majority() {
+            return None;
+        }
+        let (mut roles, replicas) = self.automatic_roles(&self.automatic_owners(&removed, &successors));
+        let mut changes = vec![LayoutChange::Replicas(replicas)];
+        for (node, _) in self.members.current() {
+            changes.push(match roles.remove(node) {
+                Some(role) => LayoutChange::Role(*node, role),
+                None if removed.contains(node) => LayoutChange::Remove(*node),
+                None => LayoutChange::Leave(*node),
+            });
+        }
+        Some(changes)
+    }
+
+    /// Returns the members that an automatic layout gives partitions to: all but the possible successors. An operator may be about to
+    /// remove some members, and to name their successors.
+    fn automatic_owners(&self, removed: &[NodeId], successors: &[NodeId]) -> BTreeSet<NodeId> {
         let members = &self.members;
+        let stays = |node: &NodeId| !removed.contains(node) && !members.layouts.have_removed(*node);
         let mut owners = self.present_owners();
-        let newcomers: Vec<NodeId> =
-            members.current().map(|(node, _)| *node).filter(|node| !owners.contains(node)).collect();
+        let is_large = owners.len() > usize::from(members.replicas());
+        owners.retain(stays);
+        owners.extend(successors);
+        let mut newcomers: Vec<NodeId> = members.current().map(|(node, _)| *node).filter(stays).collect();
+        newcomers.retain(|node| !owners.contains(node));
+        let unreachable: Vec<NodeId> = owners.iter().copied().filter(|owner| !self.is_reachable(*owner)).collect();
+        let name_of = |node: &NodeId| members.nodes.get(node).map(|member| &member.name);
+        let is_namesake = |node: &NodeId| unreachable.iter().any(|owner| name_of(owner) == name_of(node));
         // A larger cluster gains a third live copy of some partitions from any new node.
-        if owners.len() > usize::from(members.replicas()) {
-            owners.extend(newcomers);
+        if is_large {
+            owners.extend(newcomers.into_iter().filter(|node| !is_namesake(node)));
             return owners;
         }
-        let is_reachable = |node: &&NodeId| {
-            self.view.alive.contains(node) || matches!(self.view.detours.get(node), Some(Detour::Through(..)))
-        };
-        let unreachable = owners.len() - owners.iter().filter(is_reachable).count();
+        // The likely successors are admitted last.
+        newcomers.sort_by_key(is_namesake);
         // Those that complete the number of replicas take nothing from any other node.
         let missing_replicas = usize::from(members.replicas).saturating_sub(owners.len());
-        let admitted = newcomers.len().saturating_sub(unreachable).max(missing_replicas);
+        let admitted = newcomers.len().saturating_sub(unreachable.len()).max(missing_replicas);
         owners.extend(newcomers.into_iter().take(admitted));
         owners
     }
@@ -95,8 +137,12 @@ impl Cluster {
             // One member is about to replace the other and take over its share.
             return false;
         }
+        if self.view.alive.iter().any(|node| members.layouts.have_removed(*node)) {
+            // One of several layouts has removed a member that was only cut off. An operator must choose.
+            return false;
+        }
         let mut layouts = members.layouts.iter().map(|(_, layout)| layout);
-        let (roles, replicas) = self.automatic_roles();
+        let (roles, replicas) = self.automatic_roles(&self.automatic_owners(&[], &[]));
         let Some(first) = layouts.next() else {
             return current.len() > usize::from(members.replicas)
                 || (current.len() > 1 && replicas != members.replicas);
@@ -123,7 +169,7 @@ mod tests {
     use crate::cluster::interface::ClusterAction;
     use crate::detector::HEARTBEAT_MS;
     use crate::id::{Incarnation, NodeId, PARTITIONS, PartitionId};
-    use crate::layout::{Member, Members, PartitionSet, Presence};
+    use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence};
 
     fn id(at: usize) -> NodeId {
         NodeId(Uuid::from_u128(at as u128 + 1))
@@ -144,10 +190,21 @@ mod tests {
         }
 
         fn join(&mut self, port: u16, by: usize) {
+            self.join_as(&self.nodes.len().to_string(), port, by);
+        }
+
+        fn remove(&mut self, dead: usize, by: usize) {
+            self.on_node(by, |node, now_ms, out| {
+                node.stage(LayoutChange::Remove(id(dead))).unwrap();
+                node.commit(node.propose().unwrap().id, now_ms, out).unwrap();
+            });
+        }
+
+        fn join_as(&mut self, name: &str, port: u16, by: usize) {
             let at = self.nodes.len();
             let address = ([127, 0, 0, 1], port).into();
             let filled = if at == 0 { PartitionSet::all() } else { PartitionSet::none() };
-            let own = Member::starting(at.to_string(), address, address, Incarnation(at as u32 + 1), filled);
+            let own = Member::starting(name.to_owned(), address, address, Incarnation(at as u32 + 1), filled);
             self.nodes.push(Cluster::new(id(at), own, None, 3).with_automatic_layouts());
             self.on_node(at, |node, now_ms, out| node.linked(id(by), now_ms, out));
             self.run_heartbeats(2);
@@ -262,6 +319,52 @@ mod tests {
         net.join(3, 0);
         net.join(4, 0);
         assert_eq!(net.members(0).decided().len(), 5);
+    }
+
+    #[test]
+    fn removal_of_a_dead_member_gives_its_share_to_the_newcomer_and_keeps_placement_automatic() {
+        let mut net = TestNetwork::of(3);
+        net.netsplit(|one, _| one == 2);
+        net.join_as("2", 3, 0);
+        net.remove(2, 0);
+        assert_eq!(net.owned_by(3), 1024);
+        net.netsplit(|one, _| one == 1 || one == 2);
+        net.join_as("1", 4, 0);
+        net.remove(1, 0);
+        assert_eq!((net.owned_by(4), net.members(4).layouts.are_automatic()), (1024, true));
+    }
+
+    #[test]
+    fn removal_by_a_minority_ends_automatic_placement() {
+        let mut net = TestNetwork::of(3);
+        net.netsplit(|one, _| one == 0);
+        net.remove(2, 0);
+        assert!(!net.members(0).layouts.are_automatic());
+    }
+
+    #[test]
+    fn namesake_of_an_unreachable_owner_waits_and_can_take_its_share() {
+        let mut net = TestNetwork::of(5);
+        let share = net.owned_by(2);
+        net.join_as("1", 5, 0);
+        assert_eq!(net.nodes[5].dead_namesake(), None, "that one is alive");
+
+        let mut net = TestNetwork::of(5);
+        net.netsplit(|one, _| one == 2);
+        net.join_as("2", 5, 0);
+        net.run_heartbeats(20);
+        assert_eq!((net.owned_by(5), net.nodes[5].dead_namesake()), (0, Some(id(2))));
+        net.on_node(5, |node, now_ms, out| node.replace(id(2), now_ms, out));
+        assert_eq!((net.owned_by(5), net.members(0).current().count()), (share, 5));
+    }
+
+    #[test]
+    fn namesake_on_the_minority_side_of_a_netsplit_replaces_nobody() {
+        let mut net = TestNetwork::of(5);
+        net.netsplit(|one, other| [0, 5].contains(&one) && ![0, 5].contains(&other));
+        net.join_as("2", 5, 0);
+        net.run_heartbeats(20);
+        assert_eq!(net.nodes[5].dead_namesake(), None);
     }
 
     #[test]

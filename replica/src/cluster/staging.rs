@@ -41,13 +41,10 @@ impl Cluster {
     pub fn propose(&self) -> Result<Proposal, Refused> {
         // Check again: a node staged for removal may have returned.
         self.staged_changes.iter().try_for_each(|change| check_change(change, &self.members, &self.view.alive))?;
-        // A role in the default zone takes the zone that its node has declared.
-        let located = self.members.decided().into_iter().filter_map(|(node, role)| {
-            let zone = self.zones.get(&node).filter(|zone| role.zone == DEFAULT_ZONE && **zone != role.zone)?;
-            Some(LayoutChange::Role(node, Role { zone: zone.clone(), ..role }))
-        });
-        let changes: Vec<_> = located.chain(self.staged_changes.iter().cloned()).collect();
-        let mut proposal = propose(&self.members, &changes)?;
+        let mut proposal = match self.automatic_changes() {
+            Some(changes) => propose(&self.members, &changes)?.staying_automatic(&self.members),
+            None => propose(&self.members, &self.planned_changes())?,
+        };
         let silent = |node: &NodeId| self.members.nodes.get(node).filter(|_| !self.view.alive.contains(node));
         proposal.plan.violations.extend(self.staged_changes.iter().filter_map(|change| match change {
             LayoutChange::Leave(node) => Some(format!(
@@ -61,6 +58,15 @@ impl Cluster {
             _ => None,
         }));
         Ok(proposal)
+    }
+
+    /// Returns the staged changes, after those that give each role in the default zone the zone that its node has declared.
+    fn planned_changes(&self) -> Vec<LayoutChange> {
+        let located = self.members.decided().into_iter().filter_map(|(node, role)| {
+            let zone = self.zones.get(&node).filter(|zone| role.zone == DEFAULT_ZONE && **zone != role.zone)?;
+            Some(LayoutChange::Role(node, Role { zone: zone.clone(), ..role }))
+        });
+        located.chain(self.staged_changes.iter().cloned()).collect()
     }
 
     /// Commits the proposal with this `id`. Old owners serve until the new ones have bootstrapped.

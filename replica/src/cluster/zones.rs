@@ -1,6 +1,6 @@
 //! The zones that nodes declare in the cluster metadata, and the number of replicas in each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
@@ -54,19 +54,22 @@ impl Cluster {
         has_changed
     }
 
-    /// Returns the roles and the number of replicas of an automatic layout.
-    pub(super) fn automatic_roles(&self) -> (BTreeMap<NodeId, Role>, u8) {
-        let zone = |node: &NodeId| self.zones.get(node).map_or(DEFAULT_ZONE, |zone| zone);
+    /// Returns the role that an automatic layout gives a node.
+    pub(super) fn automatic_role(&self, node: NodeId) -> Role {
+        Role { zone: self.zones.get(&node).map_or(DEFAULT_ZONE, |zone| zone).to_owned(), ..Role::default() }
+    }
+
+    /// Returns the roles and the number of replicas of an automatic layout with these owners.
+    pub(super) fn automatic_roles(&self, owners: &BTreeSet<NodeId>) -> (BTreeMap<NodeId, Role>, u8) {
+        let roles: BTreeMap<NodeId, Role> = owners.iter().map(|node| (*node, self.automatic_role(*node))).collect();
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
-        let owners = self.automatic_owners();
-        for node in &owners {
-            *sizes.entry(zone(node)).or_default() += 1;
+        for role in roles.values() {
+            *sizes.entry(&role.zone).or_default() += 1;
         }
         let replicas = self.replicas_per_zone().map_or(self.members.replicas(), |per_zone| {
             let all: usize = sizes.values().map(|size| usize::from(per_zone).min(*size)).sum();
             all.min(MAX_REPLICAS.into()) as u8
         });
-        let role = |node: &NodeId| Role { zone: zone(node).to_owned(), ..Role::default() };
-        (owners.iter().map(|node| (*node, role(node))).collect(), replicas)
+        (roles, replicas)
     }
 }

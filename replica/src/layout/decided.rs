@@ -56,7 +56,12 @@ impl Layouts {
     /// Returns whether no current layout was committed by an operator. All members then get equal shares.
     #[must_use]
     pub fn are_automatic(&self) -> bool {
-        self.iter().all(|(_, layout)| layout.replicas_version == 0 && layout.role_versions.keys().eq([&AUTO_MARKER]))
+        self.iter().all(|(_, layout)| layout.is_automatic())
+    }
+
+    /// Returns whether any current layout has removed a node.
+    pub(crate) fn have_removed(&self, node: NodeId) -> bool {
+        self.iter().any(|(_, layout)| layout.removed.contains(&node))
     }
 
     /// Returns the number of known commits.
@@ -204,8 +209,15 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     let load_before = before.load();
     let plan = plan(&merged.roles, merged.replicas, &before);
     let layout = Layout { owners: plan.owners.clone(), ..merged };
-    let id = hash_of(&[&members.layouts.digest().to_be_bytes()[..], &layout.identity_bytes()].concat());
-    Ok(Proposal { id, layout, plan, load_before })
+    Ok(Proposal { id: layout.plan_id(members), layout, plan, load_before })
+}
+
+impl Proposal {
+    /// Returns it with a layout after which placement is still automatic.
+    pub(crate) fn staying_automatic(self, members: &Members) -> Self {
+        let layout = Layout { role_versions: [(AUTO_MARKER, 0)].into(), replicas_version: 0, ..self.layout };
+        Self { id: layout.plan_id(members), layout, ..self }
+    }
 }
 
 /// The automatic layout for these roles that needs the fewest moves.
@@ -255,6 +267,16 @@ pub(super) fn merged_layout(members: &Members) -> Layout {
 }
 
 impl Layout {
+    /// Returns whether placement is automatic under this layout.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        self.replicas_version == 0 && self.role_versions.keys().eq([&AUTO_MARKER])
+    }
+
+    fn plan_id(&self, members: &Members) -> u64 {
+        hash_of(&[&members.layouts.digest().to_be_bytes()[..], &self.identity_bytes()].concat())
+    }
+
     /// The bytes that identify this layout.
     fn identity_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![self.replicas];
@@ -279,9 +301,10 @@ impl Layout {
 
 /// Checks whether a change can be staged.
 pub(crate) fn check_change(change: &Change, members: &Members, alive: &BTreeSet<NodeId>) -> Result<(), Refused> {
-    let is_removed = |node: &NodeId| members.layouts.iter().any(|(_, layout)| layout.removed.contains(node));
     match change {
-        Change::Role(node, _) | Change::Leave(node) if is_removed(node) => Err(Refused::Removed(*node)),
+        Change::Role(node, _) | Change::Leave(node) if members.layouts.have_removed(*node) => {
+            Err(Refused::Removed(*node))
+        }
         Change::Role(_, role) if !(1..=MAX_CAPACITY).contains(&role.capacity) => Err(Refused::Capacity(role.capacity)),
         Change::Role(_, Role { zone, .. }) if !(1..=MAX_ZONE_BYTES).contains(&zone.len()) => {
             Err(Refused::Zone(zone.clone()))

@@ -88,7 +88,7 @@ pub struct Member {
     /// Partitions whose complete copy the node set aside as damaged, and has not bootstrapped again. It does not know
     /// what they held.
     pub lost: PartitionSet,
-    /// The nodes that this one replaced. They had its address before, and will not return.
+    /// The nodes that this one replaced. They had its address or its name before, and will not return.
     pub replaces: BTreeSet<NodeId>,
 }
 
