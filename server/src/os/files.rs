@@ -2,8 +2,10 @@
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::os::file_limit::retry_while_exhausted;
 
@@ -57,6 +59,26 @@ pub(crate) fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     rename_durably(&draft, path)
+}
+
+/// As [`replace_durably`], but from the second time on it needs no new blocks. The previous version stays as the next draft.
+pub(crate) fn swap_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let draft = path.with_added_extension("new");
+    let write_draft = || {
+        let file = retry_while_exhausted(|| File::options().write(true).create(true).truncate(false).open(&draft))?;
+        file.write_all_at(bytes, 0)?;
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()
+    };
+    write_draft()?;
+    if renameat_with(CWD, &draft, CWD, path, RenameFlags::EXCHANGE).is_ok() {
+        return sync_parent(path);
+    }
+    // The file is new, or the file system cannot exchange names.
+    rename_durably(&draft, path)?;
+    // Without a spare draft, the next time needs a block.
+    let _ = write_draft();
+    Ok(())
 }
 
 /// Removes a file if it exists, and waits until that is on disk.

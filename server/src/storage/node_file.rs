@@ -39,9 +39,9 @@ pub struct NodeFile {
     metadata: Mutex<NodeMetadata>,
 }
 
-/// Each attempt writes a new file, so a failed one can be repeated.
+/// Each attempt writes the whole draft, so a failed one can be repeated. A start on a full disk gets no new blocks.
 fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    retry_while_full(path, || files::replace_durably(path, bytes))
+    retry_while_full(path, || files::swap_durably(path, bytes))
 }
 
 impl NodeFile {
@@ -132,7 +132,8 @@ impl NodeFile {
     /// # Errors
     /// If it cannot be written.
     pub fn keep_one_slot(&self) -> io::Result<()> {
-        replace_durably(&self.directory.join(ONE_SLOT), b"")
+        let path = self.directory.join(ONE_SLOT);
+        retry_while_full(&path, || files::replace_durably(&path, b""))
     }
 
     fn save(&self, metadata: &NodeMetadata) -> io::Result<()> {

@@ -1,9 +1,12 @@
 //! The free space of a data directory, and the reserve that lets a node delete keys and restart on a full disk.
 //!
 //! A file holds the reserve, so that other programs cannot take it. It shrinks when a write of the node does not fit.
+//! Where root has filled an ext4 disk, freed blocks go to root's share. So the log also keeps blocks of its own for a restart.
 
 use std::fmt::Display;
 use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -13,6 +16,7 @@ use std::time::{Duration, Instant};
 use replica::Intake;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
+use xxhash_rust::xxh3::xxh3_64;
 
 const RESERVE_FILE: &str = "reserve";
 /// The reserve is an eighth of the file system, and at most this: twice the largest table that must be rewritten.
@@ -26,6 +30,8 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 /// A write that does not fit gets this much of the reserve at a time, and this long to use it.
 const RELEASE_BYTES: u64 = 512 << 10;
 const RELEASE_TIME: Duration = Duration::from_secs(1);
+/// The size of each write, where the reserve must be written.
+const NOISE_BYTES: u64 = 1 << 20;
 
 /// The directories of this process' nodes. An engine is opened by its path alone, and finds its node here.
 static WATCHED: Mutex<Vec<Weak<Space>>> = Mutex::new(Vec::new());
@@ -193,7 +199,7 @@ impl Space {
     /// Where this fails, the node still refuses writes in time, but other programs can take the rest.
     fn grow_reserve(&self, held: u64, bytes: u64) {
         let file = File::options().write(true).create(true).truncate(false).open(self.directory.join(RESERVE_FILE));
-        if file.is_ok_and(|file| rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes).is_err()) {
+        if file.is_ok_and(|file| allocate(&file, held, bytes).is_err()) {
             self.shrink_reserve(held);
         }
     }
@@ -237,23 +243,52 @@ impl Space {
     }
 }
 
+/// Makes a file take the space from `start` to `end`.
+fn allocate(file: &File, start: u64, end: u64) -> io::Result<()> {
+    let blocks_before = file.metadata()?.blocks();
+    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, end) {
+        Ok(()) if file.metadata()?.blocks() > blocks_before => return Ok(()),
+        // ZFS only checks that the space is free, and leaves the file sparse.
+        Ok(()) | Err(Errno::OPNOTSUPP) => {}
+        Err(why) => return Err(why.into()),
+    }
+    // Such a file system may also compress and deduplicate, so no two pieces are alike.
+    let mut piece = vec![0; NOISE_BYTES as usize];
+    for offset in (start..end).step_by(piece.len()) {
+        for (index, word) in piece.as_chunks_mut().0.iter_mut().enumerate() {
+            *word = xxh3_64(&(offset + 8 * index as u64).to_le_bytes()).to_le_bytes();
+        }
+        file.write_all_at(&piece[..NOISE_BYTES.min(end - offset) as usize], offset)?;
+    }
+    file.sync_data()
+}
+
+fn lacks_space<T, E: Display>(result: &Result<T, E>) -> bool {
+    result.as_ref().is_err_and(|why| is_lack_of_space(&why.to_string()))
+}
+
+fn space_of(path: &Path) -> Option<Arc<Space>> {
+    lock(&WATCHED).iter().rev().filter_map(Weak::upgrade).find(|space| path.starts_with(&space.directory))
+}
+
+/// Repeats a write in a node's directory while it fails for lack of space and some of the reserve is left.
+pub(crate) fn retry_with_reserve<T, E: Display>(path: &Path, mut write: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let mut result = write();
+    // Another program may be taking all that is freed, so the steps are small.
+    while lacks_space(&result) && space_of(path).is_some_and(|space| space.release(RELEASE_BYTES)) {
+        result = write();
+    }
+    result
+}
+
 /// Repeats a write in a running node's directory while it fails for lack of space. It must not be a sync, which may succeed the
 /// second time without the data.
 pub(crate) fn retry_while_full<T, E: Display>(path: &Path, mut write: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let lacks_space = |result: &Result<T, E>| result.as_ref().is_err_and(|why| is_lack_of_space(&why.to_string()));
-    let mut result = write();
+    let mut result = retry_with_reserve(path, &mut write);
     if !lacks_space(&result) {
         return result;
     }
-    let is_owner = |space: &Arc<Space>| path.starts_with(&space.directory);
-    let Some(space) = lock(&WATCHED).iter().rev().filter_map(Weak::upgrade).find(is_owner) else { return result };
-    // Another program may be taking all that is freed, so the steps are small.
-    while lacks_space(&result) && space.release(RELEASE_BYTES) {
-        result = write();
-    }
-    if !lacks_space(&result) || !space.may_wait.load(Relaxed) {
-        return result;
-    }
+    let Some(space) = space_of(path).filter(|space| space.may_wait.load(Relaxed)) else { return result };
     tracing::warn!("a write to {} waits for free space", path.display());
     space.waiting.fetch_add(1, Relaxed);
     while lacks_space(&result) && space.may_wait.load(Relaxed) {

@@ -2,10 +2,11 @@
 #![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
 
 use std::ops::Range;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::support::{Client, Process, dotted, dotted_path, error_of};
+use crate::support::{Client, Process, dotted, dotted_path, error_of, free_address, stdout_of};
 
 const VALUE_BYTES: usize = 100_000;
 const ENGINES: [&str; 2] = ["fjall", "redb"];
@@ -229,4 +230,66 @@ fn file_size_limit_stops_the_node_and_loses_no_acknowledged_write() {
         assert_stored(&mut node.client(), 0..count);
         set_all(&mut node.client(), 0..1);
     }
+}
+
+#[test]
+#[ignore = "needs root, mkfs.ext4 and a loop device"]
+fn node_that_is_not_root_restarts_and_reads_after_root_has_filled_ext4() {
+    let scratch = tempfile::tempdir().unwrap();
+    let mount = Mount(tempfile::tempdir().unwrap());
+    let (image, folder) = (scratch.path().join("image"), mount.0.path().display());
+    // Root's share of a quarter exceeds the reserve.
+    let setup = format!(
+        "truncate -s 200M {0} && mkfs.ext4 -q -m 25 {0} && mount -o loop {0} {folder} && chown 6379 {folder} && cp {1} {2} && chmod 755 {2}",
+        image.display(),
+        dotted_path(),
+        scratch.path().display()
+    );
+    stdout_of(&Command::new("sh").args(["-c", &setup]).output().unwrap());
+    let serve = |engine: &str| {
+        let mut command = Command::new(scratch.path().join("dotted"));
+        command.args([
+            "serve",
+            "--engine",
+            engine,
+            "--listen",
+            &free_address(),
+            "--data",
+            &format!("{folder}/{engine}"),
+        ]);
+        command.uid(6379).gid(6379);
+        Process::run(command).unwrap()
+    };
+
+    for engine in ENGINES {
+        let mut node = serve(engine);
+        set_all(&mut node.client(), 0..20);
+        let filler = mount.0.path().join("logs");
+        // It ends with an error, when root has taken its share too.
+        Command::new("dd").args(["if=/dev/zero", "bs=64k", &format!("of={}", filler.display())]).output().unwrap();
+        for (round, signal) in ["TERM", "KILL", "TERM"].into_iter().enumerate() {
+            assert_eq!(node.client().run(&format!("DEL key{round}")), "1");
+            node.signal(signal);
+            node.wait();
+            node = serve(engine);
+            assert_stored(&mut node.client(), round as u64 + 1..20);
+            assert_eq!(node.client().run(&format!("EXISTS key{round}")), "0");
+        }
+        std::fs::remove_file(filler).unwrap();
+        until_writable(&mut node.client());
+    }
+}
+
+#[test]
+#[ignore = "needs the right to mount a ramfs"]
+fn reserve_is_written_where_the_file_system_cannot_allocate() {
+    let mount = Mount(tempfile::tempdir().unwrap());
+    stdout_of(&Command::new("mount").args(["-t", "ramfs", "ramfs"]).arg(mount.0.path()).output().unwrap());
+    let _node = mount.serve(&[]);
+    let reserve = std::fs::read(mount.0.path().join("data/reserve")).unwrap();
+    let pages: std::collections::BTreeSet<&[u8]> = reserve.chunks(4096).collect();
+    assert!(
+        pages.len() >= 512 && pages.len() == reserve.len() / 4096,
+        "each page takes space, also with deduplication"
+    );
 }

@@ -12,6 +12,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+
 use crate::cold;
 use crate::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::high_water::Ledger;
@@ -19,7 +22,7 @@ use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
 use crate::storage::engine::unreadable::used_bytes;
 use crate::storage::engine::{EngineError, Sync};
-use crate::storage::space::retry_while_full;
+use crate::storage::space::{retry_while_full, retry_with_reserve};
 
 /// The size from which the next batch starts a new segment.
 const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
@@ -29,6 +32,20 @@ const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
 const PREALLOCATED_BYTES: u64 = 256 * 1024;
 /// Zeros are written a page at a time. Linux caches a larger write as one unit, and any change dirties all of it.
 static ZERO_PAGE: [u8; 4096] = [0; 4096];
+
+/// The active segment owns this many blocks beyond its end, or up to twice that. With them a node can restart, and log some
+/// deletions, although the file system gives it no more.
+const AHEAD_BYTES: u64 = 512 * 1024;
+/// A new segment is made under this name, which a replay ignores.
+const DRAFT: &str = "next-segment";
+
+/// Allocates blocks without changing the file's length. Fails only if there is no room.
+fn allocate_ahead(file: &File, from: u64, bytes: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, from, bytes) {
+        Err(why @ (Errno::NOSPC | Errno::DQUOT)) => Err(why.into()),
+        _ => Ok(()),
+    }
+}
 
 /// One file of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,8 +87,8 @@ impl Segment {
         retry_while_exhausted(|| File::open(folder))?.sync_all().map(|()| file)
     }
 
-    /// Truncates a torn last write, and saves it in a file.
-    fn truncate_torn(&self, folder: &Path) -> io::Result<File> {
+    /// Overwrites a torn last write with zeros, and saves it in a file. Truncating would free the blocks ahead.
+    fn erase_torn(&self, folder: &Path) -> io::Result<File> {
         let path = self.path(folder);
         let file = File::options().read(true).write(true).open(&path)?;
         let mut rest = vec![0; file.metadata()?.len().saturating_sub(self.bytes) as usize];
@@ -79,14 +96,18 @@ impl Segment {
         rest.truncate(used_bytes(&rest));
         if !rest.is_empty() {
             let saved = path.with_extension(format!("torn-{}", self.bytes));
-            std::fs::write(&saved, &rest)?;
+            let fate = match std::fs::write(&saved, &rest) {
+                Ok(()) => format!("saved in {}", saved.display()),
+                Err(why) if why.kind() == io::ErrorKind::StorageFull => "not saved, as the disk is full".to_owned(),
+                Err(why) => return Err(why),
+            };
+            let bytes = rest.len();
             tracing::warn!(
-                "the log's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
-                rest.len(),
-                saved.display()
+                "the log's last write was torn and never acknowledged: its {bytes} bytes were cut off and {fate}"
             );
+            rest.fill(0);
+            file.write_all_at(&rest, self.bytes)?;
         }
-        file.set_len(self.bytes)?;
         file.sync_all().map(|()| file)
     }
 
@@ -121,6 +142,8 @@ pub(super) struct Log {
     file: File,
     /// The end of the zeros ahead of the active segment's batches.
     zeroed_bytes: u64,
+    /// The end of the blocks that it has tried to allocate.
+    allocated_bytes: u64,
     last_batch: u64,
     last_synced: u64,
     pins: Vec<Weak<u64>>,
@@ -140,7 +163,7 @@ impl Log {
         let store_id = ledger.entry().store_id;
         let Replayed { mut segments, changes, last: last_batch } = replay(folder, store_id, checkpointed, required)?;
         let (active, file) = match segments.pop() {
-            Some(active) => (active, active.truncate_torn(folder)?),
+            Some(active) => (active, active.erase_torn(folder)?),
             None => {
                 let active = Segment { first: last_batch + 1, store_id, bytes: 0 };
                 (active, active.create(folder)?)
@@ -152,7 +175,19 @@ impl Log {
         let folder = folder.to_owned();
         let last_synced = last_batch;
         let pins = Vec::new();
-        let log = Self { folder, ledger, full: segments, active, file, zeroed_bytes: 0, last_batch, last_synced, pins };
+        let full = segments;
+        let log = Self {
+            folder,
+            ledger,
+            full,
+            active,
+            file,
+            zeroed_bytes: 0,
+            allocated_bytes: 0,
+            last_batch,
+            last_synced,
+            pins,
+        };
         Ok((log, changes))
     }
 
@@ -201,6 +236,11 @@ impl Log {
             }
         }
         self.last_batch += 1;
+        if self.active.bytes + AHEAD_BYTES > self.allocated_bytes {
+            self.allocated_bytes = self.active.bytes + 2 * AHEAD_BYTES;
+            // If the disk is full, a later batch reports it.
+            let _ = allocate_ahead(&self.file, self.active.bytes, 2 * AHEAD_BYTES);
+        }
         if sync == Sync::Disk { self.sync() } else { self.ledger.update(|entry| entry.written = self.last_batch) }
     }
 
@@ -231,15 +271,24 @@ impl Log {
         Ok(())
     }
 
-    /// Syncs the active segment and starts another, unless it is empty.
+    /// Syncs the active segment and starts another, unless it is empty or the disk has no room for one.
     pub(super) fn start_segment(&mut self) -> io::Result<()> {
         if self.active.first <= self.last_batch {
             // A replay takes a broken batch for damage unless it is in the last segment, so the sync comes first.
             self.sync()?;
+            let draft = self.folder.join(DRAFT);
+            let file = retry_while_full(&self.folder, || retry_while_exhausted(|| File::create(&draft)))?;
+            if retry_with_reserve(&self.folder, || allocate_ahead(&file, 0, AHEAD_BYTES)).is_err() {
+                // The active segment keeps the blocks that it has.
+                return std::fs::remove_file(&draft);
+            }
             self.file.set_len(self.active.bytes)?;
             let next = Segment { first: self.last_batch + 1, bytes: 0, ..self.active };
-            self.file = next.create(&self.folder)?;
+            retry_while_full(&self.folder, || std::fs::rename(&draft, next.path(&self.folder)))?;
+            retry_while_exhausted(|| File::open(&self.folder))?.sync_all()?;
+            self.file = file;
             self.zeroed_bytes = 0;
+            self.allocated_bytes = AHEAD_BYTES;
             self.full.push(std::mem::replace(&mut self.active, next));
         }
         assert_eq!(self.last_synced, self.last_batch, "every batch before an empty segment is synced");
