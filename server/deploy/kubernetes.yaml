@@ -86,6 +86,10 @@ spec:
             - {name: DOTTED_REQUIREPASS, valueFrom: {secretKeyRef: {name: dotted, key: password}}}
             # The pods found a cluster once this name lists three (DOTTED_REPLICAS), and all that it lists are new.
             - {name: DOTTED_JOIN, value: "dotted-peers:16379"}
+            # With replicas: 1, it lists only the pod itself.
+            - {name: DOTTED_FOUND_ALONE_AFTER, value: "20"}
+            # A pod that has lost its volume takes its old place.
+            - {name: DOTTED_REPLACE_SAME_NAME, value: "yes"}
             - {name: DOTTED_UNPROTECTED, value: "yes"}
             - {name: DOTTED_HTTP, value: "0.0.0.0:8001"}
             # These fit the resources below. Data beyond the cache is read from disk.

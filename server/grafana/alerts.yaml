@@ -35,6 +35,25 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not reach every member"}
+      - alert: DottedTooFewCopies
+        expr: min by (job) (dotted_partitions_under_replicated) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} partitions have too few copies: run dotted status"}
+      - alert: DottedSettingDiffers
+        expr: max by (job, setting) (dotted_setting_differs) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.setting }} differs between nodes: run dotted status, and use DOT.CONFIG SET"}
+      - alert: DottedNoQuorum
+        expr: increase(dotted_errors_total{code="NOQUORUM"}[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "commands at {{ $labels.instance }} fail with NOQUORUM"}
+      - alert: DottedSlowCommands
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(dotted_command_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "the p99 latency of {{ $labels.instance }} is over 100 ms: run LATENCY DOCTOR"}
       - alert: DottedReplicationLag
         expr: dotted_missing_events > 10000
         for: 15m

@@ -1,13 +1,16 @@
-//! Users, passwords and permissions, in the syntax of Redis ACLs. Each node has its own users, saved in `--aclfile`.
+//! Users, passwords and permissions, in the syntax of Redis ACLs. A node has the cluster's users and its own, in
+//! [layers].
 //!
 //! A session holds its [`User`]. One atomic load shows whether the user is unrestricted; only other users' commands are
 //! checked against their [`Rights`]. A script or transaction that executes on another node carries the rights as text,
-//! because that node has different users.
+//! because that node may have different users.
 
 mod access;
 mod catalog;
+pub(crate) mod cluster_users;
 mod commands;
 mod file;
+mod layers;
 mod log;
 mod patterns;
 mod rights;
@@ -17,16 +20,19 @@ mod user;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 pub(crate) use access::Access;
 pub(crate) use access::{Denied, Required};
 pub(crate) use catalog::{CATEGORIES, Catalog, CommandId};
+pub(crate) use layers::Source;
 pub(crate) use log::{AclLog, LogContext};
 pub use rights::Rights;
 pub(crate) use user::Definition;
 pub use user::User;
 
+use crate::acl::cluster_users::{ClusterUsers, Entry};
+use crate::acl::layers::Layers;
 use crate::config::ServeOptions;
 use crate::error::Error;
 
@@ -37,15 +43,24 @@ const MAX_USERS: usize = 65_536;
 
 /// The users of a node.
 pub struct Acl {
+    /// The users that are in force.
     users: RwLock<BTreeMap<String, Arc<User>>>,
     default: Arc<User>,
     /// The definition of `default` if the ACL file has none.
     default_fallback: Definition,
-    /// Serializes changes.
-    change_lock: Mutex<()>,
+    /// Its lock also serializes the changes of `users`.
+    layers: Mutex<Layers>,
     file: Option<PathBuf>,
+    save_lock: Mutex<()>,
     /// The log of denied commands and logins.
     pub(crate) log: AclLog,
+}
+
+/// A user that the cluster has changed.
+pub(crate) struct ChangedUser {
+    pub(crate) user: Arc<User>,
+    /// Whether it was removed, so that all its clients must go.
+    pub(crate) is_logged_out: bool,
 }
 
 impl Acl {
@@ -58,8 +73,17 @@ impl Acl {
         let default = Arc::new(User::new(DEFAULT, definition.clone()));
         let users = RwLock::new(BTreeMap::from([(DEFAULT.to_owned(), Arc::clone(&default))]));
         let file = options.aclfile.clone();
-        let change_lock = Mutex::new(());
-        let acl = Self { users, default, default_fallback: definition, change_lock, file, log: AclLog::default() };
+        let own = BTreeMap::from([(DEFAULT.to_owned(), definition.clone())]);
+        let layers = Mutex::new(Layers { own, ..Layers::default() });
+        let acl = Self {
+            users,
+            default,
+            default_fallback: definition,
+            layers,
+            file,
+            save_lock: Mutex::new(()),
+            log: AclLog::default(),
+        };
         if let Some(path) = &acl.file {
             let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
             acl.apply_file(loaded, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
@@ -72,8 +96,8 @@ impl Acl {
         Ok(acl)
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<String, Arc<User>>) -> T) -> T {
-        work(&mut self.users.write().unwrap_or_else(PoisonError::into_inner))
+    fn layers(&self) -> MutexGuard<'_, Layers> {
+        self.layers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the user of unauthenticated connections.
@@ -105,54 +129,115 @@ impl Acl {
         self.users.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// Creates or changes a user. Changes nothing if a rule is invalid.
-    pub(crate) fn set(&self, name: &str, rules: &[&[u8]]) -> Result<Arc<User>, String> {
-        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = self.user(name);
-        let mut definition =
-            known.as_ref().map_or_else(Definition::default, |user| Definition::clone(&user.definition()));
-        definition.apply_all(rules)?;
-        match known {
-            Some(user) => {
+    /// Returns each user that is in force or that the cluster has removed, with its source.
+    pub(crate) fn sources(&self) -> Vec<(String, Source, Option<Definition>)> {
+        let layers = self.layers();
+        layers.names().into_iter().map(|name| (name.clone(), layers.source(&name), layers.definition(&name))).collect()
+    }
+
+    /// Puts the definition of a user in force. Returns whether an existing user was changed or removed.
+    fn publish(&self, layers: &Layers, name: &str) -> bool {
+        match (self.user(name), layers.definition(name)) {
+            (Some(user), Some(definition)) if *user.definition() == definition => false,
+            (Some(user), Some(definition)) => {
                 user.define(definition);
-                Ok(user)
+                true
             }
-            None if self.users().len() >= MAX_USERS => Err(format!("too many users: the limit is {MAX_USERS}")),
-            None => {
+            (Some(user), None) => {
+                self.users.write().unwrap_or_else(PoisonError::into_inner).remove(name);
+                user.log_out();
+                true
+            }
+            (None, Some(definition)) => {
                 let user = Arc::new(User::new(name, definition));
-                self.with(|users| users.insert(name.to_owned(), Arc::clone(&user)));
-                Ok(user)
+                self.users.write().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), user);
+                false
             }
+            (None, None) => false,
         }
     }
 
-    /// Removes a user and returns whether it existed. `default` is never removed.
-    pub(crate) fn remove(&self, name: &str) -> bool {
-        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        name != DEFAULT && self.with(|users| users.remove(name)).inspect(|user| user.log_out()).is_some()
+    /// Creates or changes a user at this node. Changes nothing if a rule is invalid.
+    pub(crate) fn set(&self, name: &str, rules: &[&[u8]]) -> Result<Arc<User>, String> {
+        let mut layers = self.layers();
+        let mut definition = layers.definition(name).unwrap_or_default();
+        definition.apply_all(rules)?;
+        if layers.own.len() >= MAX_USERS && !layers.own.contains_key(name) {
+            return Err(format!("too many users: the limit is {MAX_USERS}"));
+        }
+        layers.own.insert(name.to_owned(), definition);
+        layers.changed_here.insert(name.to_owned());
+        self.publish(&layers, name);
+        Ok(self.user(name).expect("it has a definition"))
     }
 
-    /// Replaces all users with those of a file. Returns the names of those that were removed or changed.
+    /// Removes a user at this node, and returns whether it existed. `default` is never removed.
+    pub(crate) fn remove(&self, name: &str) -> bool {
+        let mut layers = self.layers();
+        if name == DEFAULT || layers.definition(name).is_none() {
+            return false;
+        }
+        layers.own.remove(name);
+        // Only a user of the cluster would come back without the mark.
+        if layers.cluster.contains_key(name) {
+            layers.changed_here.insert(name.to_owned());
+        } else {
+            layers.changed_here.remove(name);
+        }
+        self.publish(&layers, name)
+    }
+
+    /// Replaces this node's own users with those of a file. Returns the names of the users that were removed or changed.
     fn replace(&self, mut loaded: BTreeMap<String, Definition>) -> Vec<String> {
-        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut layers = self.layers();
         loaded.entry(DEFAULT.to_owned()).or_insert_with(|| self.default_fallback.clone());
+        let mut names = layers.names();
+        names.extend(loaded.keys().cloned());
+        layers.own = loaded;
+        layers.changed_here.clear();
+        names.into_iter().filter(|name| self.publish(&layers, name)).collect()
+    }
+
+    /// Returns the cluster's entry for a user after these rules. A user that the cluster does not know yet starts as this
+    /// node's own, if it has one.
+    pub(crate) fn edit_entry(
+        &self,
+        known: Option<Entry>,
+        name: &str,
+        rules: &[&[u8]],
+        now: u64,
+    ) -> Result<Entry, String> {
+        let (created_at, mut definition) = match known {
+            Some(Entry::Defined { created_at, definition }) => (created_at, definition),
+            Some(Entry::Removed) => (now, Definition::default()),
+            Some(Entry::Unset) | None => (now, self.layers().own.get(name).cloned().unwrap_or_default()),
+        };
+        definition.apply_all(rules)?;
+        if name == DEFAULT && definition.is_open() && !self.layers().own[DEFAULT].is_open() {
+            return Err(
+                "this node's flags or ACL file protect the user default, and the cluster cannot undo that".into()
+            );
+        }
+        Ok(Entry::Defined { created_at, definition })
+    }
+
+    /// Puts the cluster's users in force, and returns those that have changed.
+    pub(crate) fn apply_cluster_users(&self, users: &ClusterUsers) -> Vec<ChangedUser> {
+        let mut layers = self.layers();
         let mut changed = Vec::new();
-        self.with(|users| {
-            for (name, user) in users.extract_if(.., |name, _| !loaded.contains_key(name)) {
+        for (name, revision) in users.revisions() {
+            if layers.revisions.insert(name.clone(), revision) == Some(revision) {
+                continue;
+            }
+            let known = self.user(&name);
+            let is_other_user = layers.set_cluster_entry(&name, users.get(&name).unwrap_or(Entry::Unset));
+            self.publish(&layers, &name);
+            let Some(user) = known else { continue };
+            if is_other_user {
                 user.log_out();
-                changed.push(name);
             }
-            for (name, definition) in loaded {
-                match users.get(&name) {
-                    Some(user) if *user.definition() == definition => {}
-                    Some(user) => {
-                        user.define(definition);
-                        changed.push(name);
-                    }
-                    None => drop(users.insert(name.clone(), Arc::new(User::new(&name, definition)))),
-                }
-            }
-        });
+            changed.push(ChangedUser { user, is_logged_out: is_other_user || self.user(&name).is_none() });
+        }
         changed
     }
 
@@ -160,7 +245,8 @@ impl Acl {
     pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         let loaded = file::read(path)?;
-        if !may_open && !self.is_open() && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
+        let is_protected = !self.layers().own[DEFAULT].is_open();
+        if !may_open && is_protected && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             return Err("the file would let clients in without a password: use ACL LOAD if that is intended".to_owned());
         }
         self.apply_file(loaded, path)
@@ -181,11 +267,14 @@ impl Acl {
         Ok(self.replace(loaded))
     }
 
-    /// Writes all users to the file.
+    /// Writes this node's own users to the file.
     pub(crate) fn save(&self) -> Result<(), String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
-        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        file::write(path, &self.users()).map_err(|why| {
+        // The lock of the layers is not held meanwhile, because the network thread takes it.
+        let _guard = self.save_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = self.layers().own.clone();
+        let users: Vec<Arc<User>> = own.into_iter().map(|(name, it)| Arc::new(User::new(&name, it))).collect();
+        file::write(path, &users).map_err(|why| {
             tracing::error!("cannot save the users to {}: {why}", path.display());
             "There was an error trying to save the ACLs. Please check the server logs for more information".to_owned()
         })

@@ -24,11 +24,13 @@
 //! | `execute` | Executes a command on the keys of a call |
 //! | `authorize`, `reach` | ACL checks; the slots that a call can use |
 //! | `direct`, `rounds`, `slot_moves` | Execution without requests, on a single node; windows of requests; moving keys between slots |
-//! | `events` | Keyspace notifications |
+//! | `events`, `timing` | Keyspace notifications; the slow log and the causes of delays |
+//! | `audit` | Logs who has flushed, or changed the cluster |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
 
 pub(crate) mod admin;
+mod audit;
 pub(crate) mod authorize;
 pub(crate) mod batches;
 pub(crate) mod conflict;
@@ -58,6 +60,7 @@ pub(crate) mod slot_moves;
 mod snapshot_calls;
 pub(crate) mod spec;
 pub(crate) mod table;
+pub(crate) mod timing;
 mod transactions;
 
 pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn};

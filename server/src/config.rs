@@ -285,6 +285,18 @@ pub struct ServeOptions {
     /// members that have joined since.
     #[arg(long, conflicts_with = "join")]
     pub alone: bool,
+    /// Open a copy of a member's data directory as part of a separate cluster, which never connects to the original. Give
+    /// the copies of all members the same name, and each other's addresses in --join. For a single copy, use --alone.
+    #[arg(long, value_name = "NAME", conflicts_with = "alone", value_parser = NonEmptyStringValueParser::new())]
+    pub fork_cluster: Option<String>,
+    /// If this node is empty, take the place of a dead member with its name. Use it only where one name never runs twice, as
+    /// in a StatefulSet.
+    #[arg(long)]
+    pub replace_same_name: bool,
+    /// Found a cluster if the name in --join has led only to this new node for this many seconds [default: never, unless
+    /// --replicas is 1].
+    #[arg(long, value_name = "SECONDS", value_parser = SECONDS.within(0..=240))]
+    pub found_alone_after: Option<u64>,
     /// The policy for assigning partitions to joining nodes. Only the first node of a cluster sets it.
     #[arg(long, value_enum, default_value_t = Placement::Automatic)]
     pub placement: Placement,
@@ -354,6 +366,11 @@ impl ServeOptions {
         self.join.iter().flat_map(|first| std::iter::once(first).chain(self.seeds.0.iter().skip(1)))
     }
 
+    /// Returns whether `--join` is one host name, which may list any number of nodes.
+    pub(crate) fn has_one_seed_name(&self) -> bool {
+        self.seeds().count() == 1 && self.seeds().all(|seed| seed.host().parse::<IpAddr>().is_err())
+    }
+
     /// Returns the address that is advertised to other nodes, if its host is a name.
     pub(crate) fn advertised_name(&self, peer_port: u16) -> Option<Place> {
         let place = self.peer_advertise.as_ref().or(self.advertise.as_ref())?;
@@ -364,6 +381,16 @@ impl ServeOptions {
     #[must_use]
     pub fn is_in_memory(&self) -> bool {
         self.engine() == EngineKind::Memory
+    }
+
+    /// Returns the durability as `INFO` shows it.
+    pub(crate) fn durability_name(&self) -> &'static str {
+        match (self.is_in_memory(), self.durability) {
+            (true, _) => "in-memory",
+            (false, Durability::Always) => "always",
+            (false, Durability::Interval) => "interval",
+            (false, Durability::None) => "none",
+        }
     }
 
     /// Returns whether the node can never confirm that a write is on disk.

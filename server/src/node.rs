@@ -25,7 +25,9 @@ pub(crate) mod publish;
 pub(crate) mod queries;
 pub(crate) mod quotas;
 pub(crate) mod ready;
+pub(crate) mod redundancy;
 pub(crate) mod rooms;
+pub(crate) mod settings;
 pub(crate) mod shards;
 pub(crate) mod slot_moves;
 pub(crate) mod snapshots;
@@ -33,6 +35,7 @@ pub(crate) mod splits;
 pub(crate) mod tasks;
 pub(crate) mod threads;
 pub(crate) mod used_keys;
+pub(crate) mod users;
 pub(crate) mod worker_clock;
 pub(crate) mod zones;
 
@@ -105,6 +108,7 @@ pub struct Node {
     /// The settings that can change at run time.
     #[doc(hidden)]
     pub config: Config,
+    pub(crate) settings: settings::Settings,
     /// The embedding application's procedures, which run at a key's coordinator.
     #[doc(hidden)]
     pub application: Arc<dyn Procedures>,

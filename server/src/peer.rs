@@ -125,6 +125,8 @@ pub struct Peers {
     pub(crate) has_dialled_itself: AtomicBool,
     /// The peers that object to this node's membership.
     objectors: Mutex<BTreeSet<NodeId>>,
+    /// The addresses of the members that this node may be a stranger to: see `runtime::rejoin`.
+    avoided: Mutex<Vec<SocketAddr>>,
     pub(crate) member_warnings: RecentWarnings,
     /// Warnings about non-members are limited separately, so that they cannot crowd out those about members.
     pub(crate) non_member_warnings: RecentWarnings,
@@ -147,6 +149,7 @@ impl Peers {
             zone_delay,
             has_dialled_itself: AtomicBool::new(false),
             objectors: Mutex::default(),
+            avoided: Mutex::default(),
             member_warnings: RecentWarnings::default(),
             non_member_warnings: RecentWarnings::default(),
             non_member_permits: Semaphore::new(file_limit::for_others(MAX_NON_MEMBERS)),
@@ -191,9 +194,31 @@ impl Peers {
 
     /// Moves the link to a node to the address that it now advertises.
     pub(crate) fn update_address(&self, node: NodeId, address: SocketAddr) {
-        if self.links().get(&node).is_some_and(|link| link.address != address) {
+        if self.stop_avoiding(address) || self.links().get(&node).is_some_and(|link| link.address != address) {
             let _ = self.link_requests.send((node, address));
         }
+    }
+
+    /// Opens no link to these addresses, until a seed leads to one or the node there calls.
+    pub(crate) fn avoid(&self, addresses: Vec<SocketAddr>) {
+        *self.avoided() = addresses;
+    }
+
+    pub(crate) fn avoids(&self, address: SocketAddr) -> bool {
+        self.avoided().contains(&address)
+    }
+
+    pub(crate) fn avoids_any(&self) -> bool {
+        !self.avoided().is_empty()
+    }
+
+    /// Returns whether the address was avoided.
+    pub(crate) fn stop_avoiding(&self, address: SocketAddr) -> bool {
+        self.avoided().extract_if(.., |avoided| *avoided == address).count() > 0
+    }
+
+    fn avoided(&self) -> std::sync::MutexGuard<'_, Vec<SocketAddr>> {
+        self.avoided.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a frame. It is lost if there is no link or an injected fault drops it.

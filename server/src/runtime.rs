@@ -6,6 +6,7 @@ pub(crate) mod dial;
 pub(crate) mod discover;
 pub(crate) mod listen;
 pub mod outbox;
+pub(crate) mod rejoin;
 pub(crate) mod seeds;
 mod throttle;
 pub mod worker;

@@ -17,6 +17,10 @@ impl Access {
         Self(self.0 | other.0)
     }
 
+    pub(super) fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
     pub(super) fn covers(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

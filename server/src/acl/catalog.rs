@@ -96,6 +96,10 @@ impl Catalog {
         self.find(&command.to_ascii_lowercase()).unwrap_or(CommandId::MAX)
     }
 
+    pub(super) fn ids(&self) -> Range<CommandId> {
+        0..self.names.len() as CommandId
+    }
+
     /// Returns a command's name.
     pub(crate) fn name(&self, id: CommandId) -> &str {
         self.names.get(usize::from(id)).map_or("", String::as_str)
@@ -108,7 +112,7 @@ impl Catalog {
 
     /// Returns the commands in a category. As in Redis, a command with subcommands is represented only by them.
     pub(crate) fn of_category(&self, category: usize) -> impl Iterator<Item = CommandId> + '_ {
-        (0..self.names.len() as CommandId).filter(move |id| self.categories[usize::from(*id)] & (1 << category) != 0)
+        self.ids().filter(move |id| self.categories[usize::from(*id)] & (1 << category) != 0)
     }
 }
 

@@ -92,6 +92,12 @@ impl Commands {
             Some(name) => Target::Category(category(name).ok_or(UNKNOWN)?),
             None => Target::Command(catalog.find(&text).ok_or(UNKNOWN)?),
         };
+        self.add_rule(effect, target);
+        Ok(())
+    }
+
+    fn add_rule(&mut self, effect: Effect, target: Target) {
+        let catalog = Catalog::get();
         // The new rule supersedes earlier rules about its target, and about a command's subcommands.
         self.rules.retain(|(_, earlier)| *earlier != target);
         match target {
@@ -103,7 +109,29 @@ impl Commands {
             }
         }
         self.rules.push((effect, target));
-        Ok(())
+    }
+
+    /// Returns the commands that both allow.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        if self == other {
+            return self.clone();
+        }
+        // Only the rules that forbid are copied. A category that one side allows may gain commands in a later release.
+        let mut both = Self::new(Effect::Forbid);
+        if self.base == Effect::Allow && other.base == Effect::Allow {
+            both = Self::new(Effect::Allow);
+            for (_, target) in self.rules.iter().chain(&other.rules).filter(|(effect, _)| *effect == Effect::Forbid) {
+                both.add_rule(Effect::Forbid, *target);
+            }
+        }
+        // A command has a lower id than its subcommands, so their rules come later and win.
+        for id in Catalog::get().ids() {
+            let is_allowed = self.allows(id) && other.allows(id);
+            if both.allows(id) != is_allowed {
+                both.add_rule(if is_allowed { Effect::Allow } else { Effect::Forbid }, Target::Command(id));
+            }
+        }
+        both
     }
 
     /// `+@all -@dangerous ..`

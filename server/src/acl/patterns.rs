@@ -67,6 +67,22 @@ impl Patterns {
             })
     }
 
+    /// Returns the patterns that both have, each with the access that both grant.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        if self.is_all || other.is_all {
+            return if self.is_all { other.clone() } else { self.clone() };
+        }
+        let mut globs = Vec::new();
+        for (pattern, granted) in &self.globs {
+            let Some((_, also_granted)) = other.globs.iter().find(|(known, _)| known == pattern) else { continue };
+            let access = granted.intersection(*also_granted);
+            if access != Access::NONE {
+                globs.push((pattern.clone(), access));
+            }
+        }
+        Self { is_all: false, globs }
+    }
+
     /// Formats the patterns as rules, each with its prefix.
     pub(super) fn describe(&self, sign: &str) -> Vec<u8> {
         if self.is_all {

@@ -19,6 +19,20 @@ impl Rights {
         self.0.iter().any(Selector::is_all)
     }
 
+    /// Returns rights that allow nothing that either of these denies.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        if self.is_all() || other.is_all() {
+            return if self.is_all() { other.clone() } else { self.clone() };
+        }
+        let (Some((root, extras)), Some((other_root, other_extras))) = (self.0.split_first(), other.0.split_first())
+        else {
+            return Self(vec![Selector::default()]);
+        };
+        let mut selectors = vec![root.intersection(other_root)];
+        selectors.extend(extras.iter().filter(|selector| other_extras.contains(selector)).cloned());
+        Self(selectors)
+    }
+
     /// Checks a command. If it is denied, returns the denial of the selector that came closest.
     pub(crate) fn check(&self, required: &Required<'_>) -> Result<(), Denied> {
         let mut nearest: Option<(usize, Denied)> = None;
@@ -42,10 +56,7 @@ impl Rights {
 
     /// Parses such rules. Returns `None` if this node does not understand them.
     pub(crate) fn parse(rules: &[u8]) -> Option<Self> {
-        let words: Vec<&[u8]> = rules.split(|byte| *byte == b' ').collect();
-        let mut definition = Definition::default();
-        definition.apply_all(&words).ok()?;
-        Some(definition.rights)
+        Some(Definition::parse(rules).ok()?.rights)
     }
 }
 

@@ -37,6 +37,15 @@ impl Selector {
         self.commands.is_all() && self.keys.is_all() && self.channels.is_all()
     }
 
+    /// Returns a selector that allows nothing that either of these denies.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        Self {
+            commands: self.commands.intersection(&other.commands),
+            keys: self.keys.intersection(&other.keys),
+            channels: self.channels.intersection(&other.channels),
+        }
+    }
+
     /// Applies one rule.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;

@@ -74,6 +74,28 @@ impl Definition {
         self.is_enabled && (self.is_nopass || is_known)
     }
 
+    /// Returns a definition that accepts only the passwords, and allows only the commands, that both do.
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        let mut password_hashes =
+            if self.is_nopass { other.password_hashes.clone() } else { self.password_hashes.clone() };
+        password_hashes.retain(|digest| other.is_nopass || other.password_hashes.contains(digest));
+        Self {
+            is_enabled: self.is_enabled && other.is_enabled,
+            is_nopass: self.is_nopass && other.is_nopass,
+            password_hashes,
+            sanitize_flag: self.sanitize_flag,
+            rights: self.rights.intersection(&other.rights),
+        }
+    }
+
+    /// Parses the result of [`Definition::describe`].
+    pub(super) fn parse(rules: &[u8]) -> Result<Self, String> {
+        let words: Vec<&[u8]> = rules.split(|byte| *byte == b' ').collect();
+        let mut definition = Self::default();
+        definition.apply_all(&words)?;
+        Ok(definition)
+    }
+
     /// Applies rules in order. A selector in parentheses may span several. The error names the invalid rule.
     pub(super) fn apply_all(&mut self, rules: &[&[u8]]) -> Result<(), String> {
         for rule in join_selectors(rules)? {
@@ -161,7 +183,7 @@ impl Definition {
     }
 
     /// Formats the definition as rules.
-    fn describe(&self) -> Vec<u8> {
+    pub(crate) fn describe(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
         words.extend(self.password_hashes.iter().map(|digest| format!("#{digest}").into_bytes()));
         words.push(self.rights.describe());

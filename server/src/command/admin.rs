@@ -4,6 +4,7 @@ pub(crate) mod acl;
 pub(super) mod cluster;
 pub(super) mod connection;
 pub(super) mod info;
+pub(super) mod latency;
 pub(super) mod monitor;
 pub(super) mod pubsub;
 pub(super) mod reflection;

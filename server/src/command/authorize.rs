@@ -55,9 +55,28 @@ pub(super) fn check_quietly(user: &User, command: &Command, arguments: &Argument
         return Ok(());
     }
     user.rights().check(&required_permissions(command, arguments))?;
+    if let Some(name) = command_for_one_node(command, arguments) {
+        user.rights().check(&Required { command: Some(Catalog::get().id_of(name)), ..Required::default() })?;
+    }
     match options::inner(arguments).and_then(|inner| Some((find(inner.get(0))?, inner))) {
         Some((command, inner)) if command.name != "DOT.WITH" => check_quietly(user, command, &inner),
         _ => Ok(()),
+    }
+}
+
+/// Returns the command that does at one node what this one does for the cluster. A user needs both, so that `+@dot` or `+@all -acl`
+/// gives no control of users or settings.
+fn command_for_one_node(command: &Command, arguments: &Arguments<'_>) -> Option<&'static str> {
+    if !matches!(command.name, "DOT.ACL" | "DOT.CONFIG") {
+        return None;
+    }
+    match (command.name, find_sub(command, arguments)?.name) {
+        (_, "HELP") => None,
+        ("DOT.ACL", "LIST") => Some("acl|list"),
+        ("DOT.ACL", "DELUSER") => Some("acl|deluser"),
+        ("DOT.ACL", _) => Some("acl|setuser"),
+        (_, "GET") => Some("config|get"),
+        _ => Some("config|set"),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::request::direct::Reach;
 use crate::request::error::refusal_of;
 use crate::request::session::Session;
 use crate::resp::Reply;
+use crate::telemetry::execution;
 
 /// Executes a read of one key.
 #[inline]
@@ -97,8 +98,11 @@ pub(super) fn call(
         reply = publishing_on_commit(node, || work(keys))?;
         events::notify(keys, node);
         Ok(())
-    })?;
-    match outcome {
+    });
+    if !matches!(outcome, Some(Ok(_))) {
+        execution::roll_back();
+    }
+    match outcome? {
         Ok(last_event) => {
             session.last_write.note_direct(last_event);
             Some(reply)

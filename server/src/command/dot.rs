@@ -4,6 +4,7 @@ pub(crate) mod anti_entropy;
 pub(super) mod buckets;
 pub(super) mod causal;
 pub(super) mod changes;
+pub(super) mod config;
 pub(super) mod coverage;
 pub(crate) mod devices;
 mod explain;
@@ -17,8 +18,13 @@ mod slot_buckets;
 pub(super) mod slots;
 pub(crate) mod snapshot;
 pub(super) mod status;
+pub(super) mod users;
 pub(crate) mod with;
 
+use std::sync::Arc;
+
+use crate::node::Node;
+use crate::request::flow::Step;
 use crate::resp::Reply;
 
 fn text(text: impl Into<String>) -> Reply {
@@ -28,4 +34,13 @@ fn text(text: impl Into<String>) -> Reply {
 /// Builds a map of named fields.
 fn named<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::map(fields.map(|(name, value)| (Reply::bulk(name), value)))
+}
+
+/// Replies once every reachable member has applied this node's changes of the cluster metadata.
+fn once_shared(reply: Reply, node: &Arc<Node>) -> Step {
+    let node = Arc::clone(node);
+    Step::Wait(Box::pin(async move {
+        node.exchange_metadata().await;
+        reply
+    }))
 }

@@ -20,6 +20,7 @@ use crate::command::execute::{execute_command, execute_resolved};
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, ONE_KEY};
+use crate::command::timing::{self, Stopwatch};
 use crate::command::{batches, events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
@@ -31,6 +32,7 @@ use crate::request::call::{self, BorrowedCall, Call, Conditions};
 use crate::request::error::{Refused, as_execabort};
 use crate::request::values::within;
 use crate::resp::Reply;
+use crate::telemetry::execution::{self, Report};
 
 /// The time after which a page of a coverage query ends, once its current key is done. Clients wait meanwhile.
 const MAX_PAGE_TIME: Duration = Duration::from_millis(2);
@@ -67,20 +69,36 @@ impl std::fmt::Debug for Commands {
 impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
-        let mut reply = publishing_on_commit(&node, || match Header::decode(call) {
+        let began = Instant::now();
+        let outcome = publishing_on_commit(&node, || match Header::decode(call) {
             Some((header, text)) => {
                 let (database, _) = call::strip_envelopes(call);
                 within(Some(database), keys, |keys| batches::execute(header, text, keys, &node))
             }
             None => reply_to(call, keys, &node),
-        })?;
-        reply.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
+        });
+        let report = report_of(call, began, &node);
+        let mut reply = outcome?;
+        let first_key = keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default();
+        if report.is_some() || execution::is_ambiguous(first_key) {
+            report.unwrap_or_default().append_to(&mut reply);
+        }
+        reply.extend(first_key);
         events::notify(keys, &node);
         Ok(reply)
     }
 
     fn look(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
-        reply_to(call, keys, &self.node()?)
+        let node = self.node()?;
+        let began = Instant::now();
+        let outcome = reply_to(call, keys, &node);
+        let report = report_of(call, began, &node);
+        let mut reply = outcome?;
+        // The replies of several owners are compared, so they must be equal.
+        if let Some(report) = report.filter(|_| !self.may_look_on_any_owner(call)) {
+            report.append_to(&mut reply);
+        }
+        Ok(reply)
     }
 
     /// Documents are left out, because each owner would keep a decoded copy.
@@ -162,6 +180,39 @@ impl Procedures for Commands {
     fn reduce(&self, job: &[u8], name: &[u8], one: ByteString, other: ByteString) -> Result<ByteString, Failure> {
         map_reduce::reduce(job, name, one, other, &self.node()?)
     }
+}
+
+/// Takes the report of a call that has ended, if the client's node needs one.
+#[inline]
+fn report_of(call: &[u8], began: Instant, node: &Node) -> Option<Box<Report>> {
+    let executed = began.elapsed();
+    let mut report = execution::take();
+    if (report.is_none() && !timing::is_reported(executed, node)) || is_background_call(call) {
+        return None;
+    }
+    report.get_or_insert_default().executed = executed;
+    report
+}
+
+/// Returns whether a call may come from a task of the node, so that no command would take its report.
+#[cold]
+fn is_background_call(call: &[u8]) -> bool {
+    use Call::{ConfirmBucket, Conflicts, Feed, Own, Rename, Sample, Slots, Snapshot, Transfer};
+    Header::of(call).is_none()
+        && matches!(
+            Call::decode_inner(call),
+            Some(
+                ConfirmBucket(..)
+                    | Conflicts(..)
+                    | Feed(_)
+                    | Own(_)
+                    | Rename(_)
+                    | Sample(..)
+                    | Slots(_)
+                    | Snapshot(_)
+                    | Transfer(_)
+            )
+        )
 }
 
 /// Executes an encoded call, and encodes its reply.
@@ -283,6 +334,7 @@ pub(super) fn transact(
         }
     }
     let mut replies = Vec::with_capacity(commands.len());
+    let mut stopwatch = Stopwatch::start();
     for (index, words) in commands.iter().enumerate() {
         let arguments = Arguments::kept(words).on_behalf_of(caller);
         // A user's permissions may have changed since the command was queued.
@@ -290,6 +342,7 @@ pub(super) fn transact(
             Some(command) if caller.is_none() => execute_resolved(command, &arguments, keys, node),
             _ => execute_command(&arguments, keys, node),
         };
+        stopwatch.lap(&arguments, node);
         replies.push(reply.map_err(as_execabort)?);
     }
     Ok(Reply::Array(replies))

@@ -2,15 +2,15 @@
 
 use crate::acl::Catalog;
 use crate::command::admin::{
-    acl, cluster, connection, info, monitor, pubsub, reflection, sentinel, server, settings, snapshots, wait,
+    acl, cluster, connection, info, latency, monitor, pubsub, reflection, sentinel, server, settings, snapshots, wait,
 };
 use crate::command::data::{
     bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, json, keys, lcs, lists, sets, sorted, sorting,
     streams, strings,
 };
 use crate::command::dot::{
-    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, show, slots, snapshot,
-    status, with,
+    anti_entropy, buckets, causal, changes, config, coverage, devices, export, faults, layout, loss, show, slots,
+    snapshot, status, users, with,
 };
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
@@ -48,6 +48,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         settings::COMMANDS,
         reflection::COMMANDS,
         server::COMMANDS,
+        latency::COMMANDS,
         snapshots::COMMANDS,
         sentinel::COMMANDS,
         causal::COMMANDS,
@@ -65,6 +66,8 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         coverage::COMMANDS,
         status::COMMANDS,
         buckets::COMMANDS,
+        config::COMMANDS,
+        users::COMMANDS,
         changes::COMMANDS,
         slots::COMMANDS,
         snapshot::COMMANDS,

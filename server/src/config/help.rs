@@ -8,7 +8,7 @@ const USUAL: &str =
 
 /// The headings of the other flags. A name that ends in a hyphen is a prefix.
 const GROUPS: [(&str, &str); 9] = [
-    ("Operation", "name workers drain-ms log-level log-format slowlog- faults zone-delay-ms"),
+    ("Operation", "name workers drain-ms log-level log-format slowlog- latency-monitor-threshold faults zone-delay-ms"),
     ("Addresses", "bind unixsocket unixsocketperm peer-listen peer-advertise"),
     ("Security", "tls- peer-tls- https requirepass-file protected-mode aclfile acllog-max-len"),
     (
@@ -20,7 +20,11 @@ const GROUPS: [(&str, &str); 9] = [
         "spread-keys one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel-master notify- \
          hll-earlier-hash close-on-noquorum",
     ),
-    ("Cluster", "replicas replicas-per-zone zone locality placement bring-keys alone stream-"),
+    (
+        "Cluster",
+        "replicas replicas-per-zone zone locality placement bring-keys alone fork-cluster replace-same-name \
+         found-alone-after ready-alone stream-",
+    ),
     ("Documents and devices", "sync- document- max-document-bytes"),
     (
         "Quorums and failures",

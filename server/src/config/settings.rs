@@ -20,6 +20,7 @@ pub struct Setting {
     pub name: &'static str,
     unit: Unit,
     range: RangeInclusive<u64>,
+    default: u64,
     value: AtomicU64,
 }
 
@@ -42,15 +43,24 @@ impl Setting {
     pub fn set(&self, to: u64) {
         self.value.store(to, Ordering::Relaxed);
     }
+
+    pub(crate) fn default_text(&self) -> String {
+        self.format(self.default)
+    }
+
+    /// Formats a value as `CONFIG GET` shows it.
+    pub(crate) fn format(&self, value: u64) -> String {
+        match value {
+            NEVER => "-1".to_owned(),
+            PERCENT.. if self.unit == BytesOrShare => format!("{}%", value - PERCENT),
+            _ => value.to_string(),
+        }
+    }
 }
 
 impl Display for Setting {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        match self.get() {
-            NEVER => f.write_str("-1"),
-            value @ PERCENT.. if self.unit == BytesOrShare => write!(f, "{}%", value - PERCENT),
-            value => value.fmt(f),
-        }
+        f.write_str(&self.format(self.get()))
     }
 }
 
@@ -65,9 +75,9 @@ macro_rules! declare_config {
         [$($done:tt)*] $group:tt
         $(#[$doc:meta])+ $flag:ident as $field:ident: $unit:expr, $name:literal, $default:expr, $range:expr; $($rows:tt)*
     ) => {
-        declare_config! { [$($done)* { $(#[$doc])+ $field $group $flag $unit, $range }] $group $($rows)* }
+        declare_config! { [$($done)* { $(#[$doc])+ $field $group $flag $unit, $default, $range }] $group $($rows)* }
     };
-    ([$({ $(#[$doc:meta])+ $field:ident [$($group:ident)?] $flag:ident $unit:expr, $range:expr })*] $last:tt) => {
+    ([$({ $(#[$doc:meta])+ $field:ident [$($group:ident)?] $flag:ident $unit:expr, $default:expr, $range:expr })*] $last:tt) => {
         /// The settings that can change while the node runs.
         pub struct Config {
             $($(#[$doc])+ pub $field: Setting,)*
@@ -82,7 +92,8 @@ macro_rules! declare_config {
                 Self {
                     $($field: {
                         static NAME: LazyLock<String> = LazyLock::new(|| stringify!($flag).replace('_', "-"));
-                        Setting { name: &NAME, unit: $unit, range: $range, value: options$(.$group)?.$flag.into() }
+                        let value = options$(.$group)?.$flag.into();
+                        Setting { name: &NAME, unit: $unit, range: $range, default: $default, value }
                     },)*
                     eviction: AtomicU8::new(options.maxmemory_policy as u8),
                     is_local: AtomicBool::new(options.locality == Locality::Zone),

@@ -42,7 +42,7 @@ macro_rules! with_table {
                 max_key_bytes: Bytes, "BYTES", MAX_NAME_BYTES, 1..=MAX_NAME_BYTES;
                 /// Stop a script that runs longer than this many milliseconds, and roll back its writes. It also limits a JSON path.
                 lua_time_limit as script_ms: MILLISECONDS, "MS", 5_000, 1..=60_000;
-                /// Record commands that take at least this many microseconds in the slow log. -1: record none.
+                /// Record commands that execute for at least this many microseconds in the slow log. -1: record none.
                 slowlog_log_slower_than as slow_micros: MICROSECONDS, "MICROSECONDS", 10_000, 0..=NEVER;
                 /// The maximum number of entries in ACL LOG.
                 acllog_max_len as acl_log_entries: Count, "ENTRIES", 128, 0..=100_000;
@@ -99,6 +99,11 @@ macro_rules! with_table {
                 close_on_noquorum: Switch, "0|1", 0, 0..=1;
                 /// The maximum number of entries in SLOWLOG.
                 slowlog_max_len: Count, "ENTRIES", 128, 0..=i64::MAX as u64;
+                /// Record delays of at least this many milliseconds, with their causes, for LATENCY. 0: record none.
+                latency_monitor_threshold: MILLISECONDS, "MS", 100, 0..=i64::MAX as u64;
+                /// 1: a node that starts and reaches no other member is ready, although its data may be old. A cluster of
+                /// two needs this. 0: it is not ready until it has reached one.
+                ready_alone: Switch, "0|1", 0, 0..=1;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

@@ -8,6 +8,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
 use crate::command::rounds::Caller;
+use crate::command::timing::Timing;
 use crate::command::{authorize, dispatch};
 use crate::http::login::Login;
 use crate::http::problem::{Problem, refused};
@@ -15,9 +16,11 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::slot_moves::Pass;
 use crate::request::arguments::Arguments;
+use crate::request::excerpt::excerpt;
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::resp::{Protocol, Reply};
+use crate::telemetry::execution;
 
 /// The capacity of the request queue.
 const QUEUE_CALLS: usize = 1_024;
@@ -95,7 +98,7 @@ async fn execute(
     node: &Arc<Node>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Vec<Reply> {
-    let (mut session, _messages) = Session::new(node, "http".to_owned(), String::new());
+    let (mut session, _messages) = Session::new(node, login.address.clone(), String::new());
     // The HTTP guard has already authenticated the user.
     session.is_authenticated = true;
     session.become_user(Arc::clone(&login.user));
@@ -106,12 +109,16 @@ async fn execute(
         let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(&command), &mut session, node).await;
         // Time spent blocked does not count as latency.
         let is_blocking = matches!(step, Step::Wait(_));
+        let excerpt = excerpt(&Arguments::kept(&command));
         let step = authorize::unblock_on(login.revocation(command), step, session.id, node);
         let mut reply = run_steps(step, pass, node, caller).await;
         if let Some(rest) = session.continuation.take() {
             reply = run_steps(rest(reply, &mut session, node), None, node, caller).await;
         }
         let took = if is_blocking { Duration::ZERO } else { began.elapsed() };
+        let report = *execution::take().unwrap_or_default();
+        let timing = Timing { took: took.max(report.executed), handled: Duration::ZERO };
+        timing.record(report, &excerpt, std::slice::from_ref(&reply), &session.client, node);
         node.stats.calls.record(session.stats_index, took, reply.is_error());
         replies.push(reply);
         if !is_blocking {

@@ -1,5 +1,6 @@
 //! Authenticates HTTP requests as ACL users, and rejects cross-site browser requests.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -12,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::commands::LOGIN;
 use super::login::Login;
 use super::problem::{Problem, problem};
-use super::{App, headers, sync};
+use super::{Accepted, App, headers, sync};
 use crate::acl::LogContext;
 use crate::config::MAX_VALUE_BYTES;
 use crate::net::browser::{is_cross_site, is_forwarded};
@@ -36,7 +37,8 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
     }
     // `/health` needs no authentication.
-    let login = login_of(&app, request.headers());
+    let address = request.extensions().get::<Arc<Accepted>>().map_or("http".to_owned(), |it| it.from.to_string());
+    let login = login_of(&app, request.headers(), &address);
     let has_password = login.as_ref().is_some_and(|login| !login.user.definition().is_nopass());
     if request.uri().path() != "/health" && !has_password && is_forwarded(request.headers()) && app.node.is_local_only()
     {
@@ -57,7 +59,7 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
         return Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why));
     }
     headers::check(request.method(), request.uri().path(), request.headers())?;
-    let login = login.unwrap_or_else(|| Login { user: app.node.acl.default_user(), password: None });
+    let login = login.unwrap_or_else(|| Login { user: app.node.acl.default_user(), password: None, address });
     let served = LOGIN.scope(login, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
     served.map_err(|_| problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes"))
 }
@@ -67,10 +69,10 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
 }
 
 /// Returns the user of valid Basic credentials. Without credentials, returns `default` if it needs no password.
-fn login_of(app: &App, headers: &HeaderMap) -> Option<Login> {
+fn login_of(app: &App, headers: &HeaderMap, address: &str) -> Option<Login> {
     let acl = &app.node.acl;
     let Some(given) = headers.get(header::AUTHORIZATION) else {
-        return acl.is_open().then(|| Login { user: acl.default_user(), password: None });
+        return acl.is_open().then(|| Login { user: acl.default_user(), password: None, address: address.to_owned() });
     };
     let (scheme, secret) = given.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(secret.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -83,5 +85,5 @@ fn login_of(app: &App, headers: &HeaderMap) -> Option<Login> {
         let user_name = String::from_utf8_lossy(name);
         acl.log.record("auth", LogContext::TopLevel, "HTTP", &user_name, String::new(), limit);
     }
-    Some(Login { user: user?, password: Some(password.to_vec()) })
+    Some(Login { user: user?, password: Some(password.to_vec()), address: address.to_owned() })
 }

@@ -21,6 +21,8 @@ const KEEP_ALIVE_TIME: Duration = Duration::from_secs(15);
 pub(super) struct Login {
     pub(super) user: Arc<User>,
     pub(super) password: Option<Vec<u8>>,
+    /// The address from which the request came.
+    pub(super) address: String,
 }
 
 impl Login {

@@ -14,8 +14,10 @@ use crate::net::tls::certificates::CertificateExpiry;
 use crate::node::Node;
 use crate::node::quotas::UserReport;
 use crate::node::ready::Readiness;
+use crate::node::redundancy::Shortage;
 use crate::os::memory::resident_bytes;
 use crate::storage::engine::EngineKind;
+use crate::telemetry::delays::Cause;
 use crate::telemetry::latency::HistogramCollector;
 
 /// The replication lag between this node and a peer, in events.
@@ -140,6 +142,11 @@ fn register_latencies(registry: &mut Registry, node: &Node) {
     registry.register_collector(Box::new(took));
     let took = HistogramCollector::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
     registry.register_collector(Box::new(took));
+    let delays = Family::<Labels<1>, Counter>::default();
+    for cause in Cause::ALL {
+        delays.get_or_create(&[("cause", cause.name().to_owned())]).inc_by(node.disk.delays.count(cause));
+    }
+    registry.register("delays", "Delays over latency-monitor-threshold, by their events in LATENCY", delays);
 }
 
 fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
@@ -225,12 +232,24 @@ fn register_health(registry: &mut Registry, node: &Node) {
         Unit::Seconds,
         ConstGauge::new(node.clock.error_ms() as f64 / 1_000.0),
     );
+    let differing = Family::<Labels<1>, Gauge>::default();
+    let differences = node.setting_differences();
+    for difference in &differences {
+        differing.get_or_create(&[("setting", difference.setting.to_owned())]).set(1);
+    }
+    registry.register("setting_differs", "1 for each setting that differs between members and should not", differing);
     let readiness = Readiness::of(node);
+    let under_replicated = Shortage::of(&node.view()).map_or(0, |shortage| shortage.partitions);
     let has_slow_disk = node.view().condition(node.id) == Some(replica::Condition::SlowDisk);
     let failing_tasks = node.tasks.all().values().filter(|task| task.error.is_some()).count();
     for (name, help, value) in [
         ("ready", "1 if this node can serve its default requests", readiness.is_ready.into()),
         ("partitions_without_majority", "Partitions with too few reachable owners", readiness.without_majority),
+        (
+            "partitions_under_replicated",
+            "Partitions with too few complete copies on reachable members",
+            under_replicated,
+        ),
         ("unacknowledged_losses", "Losses of data that no peer has repaired", node.storage.losses.all().len()),
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
         ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),

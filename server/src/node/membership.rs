@@ -1,11 +1,11 @@
 //! The node's place in its cluster: executes the actions of the membership state machine, and publishes its views.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
-use replica::{Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, View};
+use replica::{Actor, Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, Undecided, View};
 use tokio::sync::watch;
 
 use crate::node::bootstrap::Bootstrap;
@@ -22,6 +22,9 @@ use crate::storage::node_file::NodeMetadata;
 /// The name in the cluster metadata of a cluster whose HyperLogLogs have had Redis' hash function from its start.
 pub(crate) const REDIS_SKETCHES: &[u8] = b"redis-sketches";
 
+/// A name in the cluster metadata, with its new value or `None` to delete it.
+pub(super) type MetadataEntry = (Vec<u8>, Option<Vec<u8>>);
+
 /// The membership state machine, and copies of its state that commands read without its lock.
 pub(crate) struct Membership {
     cluster: Mutex<Cluster>,
@@ -36,6 +39,8 @@ pub(crate) struct Membership {
     /// Whether another member has been reachable since the start.
     pub(crate) has_met_member: AtomicBool,
     has_only_redis_sketches: AtomicBool,
+    /// The revision of the cluster's users that are in force.
+    pub(super) users_revision: AtomicU64,
     /// Changes to its partitions that are not yet announced.
     pub(crate) partition_changes: PartitionChanges,
     pub(crate) zone_lags: ZoneLags,
@@ -66,6 +71,7 @@ impl Membership {
             is_standalone: AtomicBool::new(false),
             has_met_member: AtomicBool::new(false),
             has_only_redis_sketches: AtomicBool::new(false),
+            users_revision: AtomicU64::new(0),
             partition_changes: PartitionChanges::default(),
             zone_lags: ZoneLags::default(),
             join,
@@ -111,6 +117,18 @@ impl Node {
         let mut actions = Vec::new();
         work(&mut cluster, self.now_ms(), &mut actions);
         // Executed under the lock, so that every worker receives views in the same order.
+        while !actions.is_empty() {
+            let has_new_metadata = actions.iter().any(|action| matches!(action, ClusterAction::Decided(_)));
+            self.execute_cluster_actions(std::mem::take(&mut actions), &cluster);
+            if has_new_metadata {
+                // The cluster's settings may have changed this node's.
+                self.declare_settings(&mut cluster, &mut actions);
+            }
+        }
+        self.activity.schedule_changed.notify_one();
+    }
+
+    fn execute_cluster_actions(self: &Arc<Self>, actions: Vec<ClusterAction>, cluster: &Cluster) {
         for action in actions {
             match action {
                 // Do not undo the notice that this node is leaving.
@@ -121,7 +139,7 @@ impl Node {
                 ClusterAction::Send(to, gossip) => self.peers.send(to, &PeerFrame::Gossip(gossip)),
                 ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
                 ClusterAction::View(view) => {
-                    self.peers.classify(&cluster);
+                    self.peers.classify(cluster);
                     self.publish_view(view, cluster.decisions());
                 }
                 ClusterAction::Reincarnate(incarnation) => self.reincarnate(Some(incarnation)),
@@ -137,7 +155,36 @@ impl Node {
                 ClusterAction::Decided(decisions) => self.apply_decisions(&decisions),
             }
         }
-        self.activity.schedule_changed.notify_one();
+    }
+
+    /// Sets or deletes the entries of the cluster metadata that `edit` returns: all of them, or none. On return they are on this
+    /// node's disk, and on their way to every reachable node.
+    pub(super) fn decide_all<E: From<Undecided>>(
+        self: &Arc<Self>,
+        edit: impl FnOnce(&Decisions) -> Result<Vec<MetadataEntry>, E>,
+    ) -> Result<(), E> {
+        let decide = |cluster: &mut Cluster, out: &mut Vec<ClusterAction>| {
+            let entries = edit(cluster.decisions())?;
+            let mut trial = cluster.decisions().clone();
+            for (name, value) in &entries {
+                trial.decide(self.actor(), name, value.as_deref())?;
+            }
+            for (name, value) in &entries {
+                // Each write emits the whole metadata, so only the last is needed.
+                out.clear();
+                cluster.decide(name, value.as_deref(), out)?;
+            }
+            Ok(())
+        };
+        let mut outcome: Result<(), E> = Ok(());
+        self.with_cluster(|cluster, _, out| outcome = decide(cluster, out));
+        outcome?;
+        self.save_decisions();
+        Ok(())
+    }
+
+    pub(super) fn actor(&self) -> Actor {
+        Actor { node: self.id, incarnation: self.incarnation() }
     }
 
     /// Stores new cluster metadata, and applies it to everything that it configures.
@@ -145,6 +192,8 @@ impl Node {
         if !self.is_yet_to_join() {
             self.disk.put(DECISIONS, identity::encode(decisions));
         }
+        self.apply_settings(decisions);
+        self.apply_users(decisions);
         self.buckets.apply(decisions);
         self.apply_feeds(decisions);
         self.functions.apply(decisions);

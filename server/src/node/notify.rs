@@ -8,9 +8,11 @@ use crate::clients::notifications::{EVENTS, Notifications};
 use crate::clients::pubsub::Topic;
 use crate::config::notify_flags::{CONCURRENCY, EVERYWHERE, Flags, KEYEVENT, KEYSPACE};
 use crate::node::Node;
+use crate::node::settings::change::NOTIFY;
+use crate::node::settings::cluster_value;
 
 /// The names in the cluster metadata of the last `CONFIG SET`, and of the flags with which each node was started.
-const CHOSEN: &[u8] = b"notify-keyspace-events";
+pub(super) const CHOSEN: &[u8] = b"notify-keyspace-events";
 const AT_START: &[u8] = b"node:notify";
 /// The name under which a node declares that a client has turned notifications on at it.
 const TURNED_ON: &[u8] = b"node:notify-set";
@@ -42,21 +44,27 @@ impl Node {
         self.notifications.ask_for(flags);
     }
 
-    /// Applies the cluster's flags: those of the last `CONFIG SET`, or else those with which any member was started.
+    /// Applies the cluster's flags: those of the last `CONFIG SET` or `DOT.CONFIG SET`, or else those with which any member was
+    /// started.
     pub(super) fn apply_notifications(&self, decisions: &Decisions) {
         let view = self.view();
         let is_member = |node| view.members.current().any(|(member, _)| *member == node);
         let turned_on: Vec<_> = decisions.declared(AT_START).chain(decisions.declared(TURNED_ON)).collect();
         let is_turned_on = |member| turned_on.iter().any(|(node, _)| *node == member);
         self.notifications.note_set_everywhere(view.members.current().all(|(member, _)| is_turned_on(*member)));
-        let chosen: Vec<&[u8]> = decisions.of(CHOSEN).collect();
+        let lasting = cluster_value(decisions, NOTIFY);
+        let mut chosen: Vec<&[u8]> = decisions.of(CHOSEN).collect();
+        let is_lasting = chosen.is_empty() && lasting.is_some();
+        if chosen.is_empty() {
+            chosen.extend(lasting.as_ref().map(String::as_bytes));
+        }
         let at_start = decisions.declared(AT_START).filter(|(node, _)| chosen.is_empty() && is_member(*node));
         let letters: Vec<u8> =
             at_start.map(|(_, flags)| flags).chain(chosen.iter().copied()).flatten().copied().collect();
         let flags = String::from_utf8_lossy(&letters).parse::<Flags>();
         if let Ok(flags) = flags
             && self.notifications.note_shared(flags)
-            && !self.config.notifies_locally()
+            && (is_lasting || !self.config.notifies_locally())
         {
             self.notifications.ask_for(flags);
         }

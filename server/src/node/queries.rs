@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use replica::{Actor, ByteString, Capabilities, NodeId, SILENCE_MS};
+use replica::{Actor, ByteString, Capabilities, Gossip, NodeId, SILENCE_MS};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::keyspace::description::OwnCopy;
@@ -65,6 +65,13 @@ impl Node {
         self.query(&(&self.peers.having(Capabilities::READ_BARRIERS) & &self.view().alive), query)
     }
 
+    /// Waits until every reachable member has this node's cluster metadata, and this node has theirs. A link keeps the order
+    /// of gossip and queries, so an answer shows that all earlier gossip has been applied.
+    pub(crate) async fn exchange_metadata(self: &Arc<Self>) {
+        let peers = &self.peers.having(Capabilities::CLUSTER_SETTINGS) & &self.view().alive;
+        self.query(&peers, Query::Metadata).first_value().await;
+    }
+
     pub(super) fn query(self: &Arc<Self>, peers: &BTreeSet<NodeId>, query: Query) -> Answers {
         let id = self.peers.next_id();
         let (sender, received) = unbounded_channel();
@@ -91,6 +98,11 @@ impl Node {
                 };
                 return self.describe_own_copy(stored_name.0, Box::new(answer));
             }
+            QueryBody::Ask(id, Query::Metadata) => {
+                let decisions = self.cluster(|cluster| Box::new(cluster.decisions().clone()));
+                self.peers.send(from, &PeerFrame::Gossip(Gossip::Decided(self.view().members.cluster, decisions)));
+                QueryBody::Answer(id, None)
+            }
             QueryBody::Ask(id, query) => QueryBody::Answer(id, self.answer_query(query)),
             QueryBody::Answer(id, value) => {
                 if let Some(sender) = self.queries.lock().get(&id) {
@@ -115,7 +127,7 @@ impl Node {
             Query::Script(name) => return self.scripts.named(&name.0).map(|source| source.to_vec().into()),
             Query::Cursor { cursor, key } => return self.cursors.name(cursor, &key.0).ok()?.map(ByteString),
             Query::LoadScript(source) => drop(self.scripts.keep(&source.0)),
-            Query::Copy(_) => unreachable!("a worker answers it"),
+            Query::Copy(_) | Query::Metadata => unreachable!("the caller answers it"),
             Query::FlushScripts => self.scripts.clear(),
             Query::KeepCursor { cursor, key, name } => self.cursors.adopt(cursor, &key.0, name.map(|name| name.0)),
         }

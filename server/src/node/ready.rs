@@ -1,6 +1,7 @@
 //! Readiness: a starting node accepts clients once it has heard from its peers and has the cluster metadata, and a load
 //! balancer should send it some while it reaches the owners that its requests need.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ impl Readiness {
         let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();
         // The other members may have moved, or this release may be unable to talk to them.
         let was_always_isolated = is_isolated && !node.membership.has_met_member.load(Ordering::Relaxed);
-        let is_ready = !was_always_isolated
+        let is_ready = (!was_always_isolated || node.config.ready_alone.get() > 0)
             && !node.pause.is_stopped()
             && !view.has_stepped_aside(node.id)
             && PartitionId::all().all(is_served);
@@ -90,7 +91,9 @@ pub(crate) async fn wait_for_contact(node: &Node) {
 
 /// Waits for the cluster metadata after a join, because it includes the slot mode. A cluster created by a release
 /// without metadata has none, and what nodes declare of themselves does not count.
-pub(crate) async fn wait_for_decisions(node: &Node) {
+pub(crate) async fn wait_for_decisions(node: &Arc<Node>) {
+    // A user may have been removed, or a setting changed, while this node was down.
+    node.exchange_metadata().await;
     let (began, mut logged_ms) = (node.now_ms(), node.now_ms());
     while node.options.join.is_some()
         && !node.slots.are_one()

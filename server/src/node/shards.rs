@@ -15,6 +15,10 @@ use tokio::sync::{oneshot, watch};
 use crate::node::Node;
 use crate::storage::disk::core_disk::CoreDisk;
 use crate::storage::engine::store::PrefixRemovals;
+use crate::telemetry::execution;
+
+/// Workers often wait for each other briefly, and a report would cost more than that.
+const MIN_REPORTED_WAIT: Duration = Duration::from_micros(100);
 
 pub(crate) type ShardGuard<'s> = MutexGuard<'s, Shard>;
 
@@ -91,6 +95,23 @@ impl Shards {
     #[inline]
     pub(crate) fn lock(&self, worker: usize) -> ShardGuard<'_> {
         self.0[worker].shard.wait().lock()
+    }
+
+    /// As [`Shards::lock`], for a client's command. A wait does not count as its execution.
+    #[inline]
+    pub(crate) fn lock_for_command(&self, worker: usize) -> ShardGuard<'_> {
+        self.0[worker].shard.wait().try_lock().unwrap_or_else(|| self.wait_for_lock(worker))
+    }
+
+    #[cold]
+    fn wait_for_lock(&self, worker: usize) -> ShardGuard<'_> {
+        let began = Instant::now();
+        let shard = self.lock(worker);
+        let waited = began.elapsed();
+        if waited >= MIN_REPORTED_WAIT {
+            execution::note(|report| report.lock_wait += waited);
+        }
+        shard
     }
 
     /// As [`Shards::lock`], unless the worker has not started, or the lock is not free in time.

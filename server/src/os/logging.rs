@@ -1,15 +1,27 @@
 //! Logging to standard error: one line per event, as text or JSON.
 
 use std::io::{IsTerminal as _, Write, stderr};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use clap::ValueEnum;
 use tracing::{Level, Metadata};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
-/// The storage engines' messages below `warn` help only their developers.
-const ENGINE_FILTER: &str = "fjall=warn,lsm_tree=warn";
+/// The storage engines' messages below `warn` help only their developers. The audit trail does not follow the level.
+const BASE_FILTER: &str = "fjall=warn,lsm_tree=warn,audit=info";
+const DEFAULT_LEVEL: &str = "info";
+
+/// The level of the logger that [`start`] has installed, and the handle that changes it.
+struct Logger {
+    level: Mutex<String>,
+    filter: reload::Handle<EnvFilter, Registry>,
+}
+
+static LOGGER: OnceLock<Logger> = OnceLock::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -23,7 +35,7 @@ pub enum LogFormat {
 
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     // Later directives win, so a filter can still raise the storage engines' level.
-    EnvFilter::try_new(format!("{ENGINE_FILTER},{level}"))
+    EnvFilter::try_new(format!("{BASE_FILTER},{level}"))
 }
 
 /// Validates a level or a filter.
@@ -131,18 +143,35 @@ impl MakeWriter<'_> for Output {
 
 /// Installs the global logger.
 pub fn start(level: Option<&str>, format: LogFormat) {
-    let from_environment =
-        || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());
-    let filter = level.and_then(|level| filter(level).ok()).or_else(from_environment);
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{ENGINE_FILTER},info")));
+    let given = level.filter(|level| filter(level).is_ok()).map(str::to_owned);
+    let from_environment = || check_level(&std::env::var(EnvFilter::DEFAULT_ENV).ok()?).ok();
+    let level = given.or_else(from_environment).unwrap_or_else(|| DEFAULT_LEVEL.to_owned());
+    let (filter, handle) = reload::Layer::new(filter(&level).unwrap_or_default());
+    LOGGER.get_or_init(|| Logger { level: Mutex::new(level), filter: handle });
+
     let has_colours = format == LogFormat::Text && stderr().is_terminal();
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(Output { is_journal: is_journal(), has_colours })
-        .with_target(false);
+    let output = Output { is_journal: is_journal(), has_colours };
+    let lines = tracing_subscriber::fmt::layer().with_writer(output).with_target(false);
+    let filtered = Registry::default().with(filter);
     match format {
-        LogFormat::Text => logs.with_ansi(has_colours).init(),
-        LogFormat::Json => logs.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
+        LogFormat::Text => filtered.with(lines.with_ansi(has_colours)).init(),
+        LogFormat::Json => {
+            filtered.with(lines.json().flatten_event(true).with_current_span(false).with_span_list(false)).init();
+        }
+    }
+}
+
+/// Returns the current level, or `None` if an application has its own logger.
+pub(crate) fn level() -> Option<String> {
+    Some(LOGGER.get()?.level.lock().unwrap_or_else(PoisonError::into_inner).clone())
+}
+
+/// Changes the level to one that [`check_level`] has accepted.
+pub(crate) fn set_level(level: &str) {
+    let (Some(logger), Ok(filter)) = (LOGGER.get(), filter(level)) else { return };
+    let mut current = logger.level.lock().unwrap_or_else(PoisonError::into_inner);
+    if logger.filter.reload(filter).is_ok() {
+        level.clone_into(&mut current);
     }
 }
 

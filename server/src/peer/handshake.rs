@@ -20,6 +20,9 @@ pub(crate) const MAGIC: &[u8; 6] = b"DOTTED";
 /// The handshake format. (1 to 8 were protocol versions that each had their own.)
 pub(crate) const FORMAT: u8 = 9;
 
+/// The start of the refusal of another cluster, in every release.
+pub(crate) const OTHER_CLUSTER: &str = "one node belongs to cluster";
+
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
@@ -96,7 +99,7 @@ pub(crate) fn incompatibility(theirs: Versions, their_cluster: ClusterId, our_cl
     }
     (!our_cluster.may_meet(their_cluster)).then(|| {
         format!(
-            "one node belongs to cluster {their_cluster}, the other to {our_cluster}: only a node with an empty data directory can join"
+            "{OTHER_CLUSTER} {their_cluster}, the other to {our_cluster}: only a node with an empty data directory can join"
         )
     })
 }

@@ -36,4 +36,6 @@ pub(crate) enum Query {
     },
     /// Asks for the description of the receiver's copy of the key with this stored name. It needs `Capabilities::DESCRIPTIONS`.
     Copy(ByteString),
+    /// Asks the receiver to send its cluster metadata before it answers. It needs `Capabilities::CLUSTER_SETTINGS`.
+    Metadata,
 }

@@ -232,15 +232,18 @@ pub(crate) fn encode_command(arguments: &Arguments<'_>) -> ByteString {
 /// Decodes the reply to a call.
 #[must_use]
 pub fn decode_reply(bytes: &[u8]) -> Reply {
-    postcard::from_bytes(bytes).unwrap_or_else(|_| Reply::error("ERR cannot decode the coordinator's reply"))
+    decode_reply_and_key(bytes).0
 }
 
 #[doc(hidden)]
 pub use decode_reply as said;
 
-/// Decodes the reply to a call. That of a [`CrossSlot`] is followed by the first key it wrote.
+/// Decodes the reply to a call. A report of its execution may follow, and for a [`CrossSlot`] the first key it wrote.
 pub(crate) fn decode_reply_and_key(bytes: &[u8]) -> (Reply, &[u8]) {
-    postcard::take_from_bytes(bytes).unwrap_or_else(|_| (decode_reply(bytes), &[]))
+    match postcard::take_from_bytes(bytes) {
+        Ok((reply, rest)) => (reply, crate::telemetry::execution::receive(rest)),
+        Err(_) => (Reply::error("ERR cannot decode the coordinator's reply"), &[]),
+    }
 }
 
 #[cfg(test)]

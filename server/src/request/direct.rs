@@ -181,7 +181,7 @@ impl Direct {
         let mut sum = [KeyCount::default(); Namespace::COUNT];
         let mut others = Vec::new();
         for worker in 0..node.workers() {
-            others.extend(shards.lock(worker).core.add_known_census(&mut sum, node.clock.now_ms()));
+            others.extend(shards.lock_for_command(worker).core.add_known_census(&mut sum, node.clock.now_ms()));
         }
         (sum, others)
     }
@@ -266,7 +266,7 @@ impl Direct {
         let worker = &*self.worker;
         let node = &worker.node;
         let owner = worker_of(partition, node.workers());
-        let shard = &mut *worker.shards.lock(owner);
+        let shard = &mut *worker.shards.lock_for_command(owner);
         if !worker.admits(shard, may_write) {
             return Err(Declined::NeedsRequest);
         }
@@ -334,7 +334,8 @@ impl Direct {
         work: &mut Work<'_>,
     ) -> Result<Option<LastEvent>, Declined> {
         let worker = &*self.worker;
-        let mut locked: SmallVec<[ShardGuard<'_>; 2]> = owners.iter().map(|it| worker.shards.lock(*it)).collect();
+        let mut locked: SmallVec<[ShardGuard<'_>; 2]> =
+            owners.iter().map(|it| worker.shards.lock_for_command(*it)).collect();
         if !locked.iter().all(|shard| worker.admits(shard, may_write)) {
             return Err(Declined::NeedsRequest);
         }

@@ -6,6 +6,7 @@ use crate::node::Node;
 use crate::request::flow::Step;
 use crate::request::slot_call::split_failure;
 use crate::resp::Reply;
+use crate::telemetry::execution::{self, Unmeasured};
 
 /// The result of a handler on the coordinator.
 pub(crate) type Done = Result<Reply, Refused>;
@@ -74,6 +75,9 @@ pub(crate) fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         let names: Vec<String> = nodes.iter().map(|node| view.name(*node)).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
+    if matches!(failure, Failure::Application(_) | Failure::TooMuch { .. }) {
+        execution::note(|report| report.unmeasured = Some(Unmeasured::Stopped));
+    }
     match failure {
         Failure::WrongType => Reply::wrong_type(),
         Failure::NotAnInteger => Reply::not_an_integer(),

@@ -5,20 +5,23 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::{Dot, Failure};
 
 use crate::clients::Client;
 use crate::clients::admission::Turn;
 use crate::command::batches::{Batch, Role, for_each_command, overtaken_commands};
+use crate::command::timing::{Timing, is_slow, log_slow_command};
 use crate::node::Node;
 use crate::request::batch::{Executed, stopped_command};
 use crate::request::error::refusal_of;
+use crate::request::excerpt::{excerpt, shown_words};
 use crate::request::session::LastWrite;
 use crate::resp::Reply;
 use crate::runtime::outbox::{Outbox, SlotId};
-use crate::runtime::worker::in_flight::{Ended, slow_log_text};
+use crate::runtime::worker::in_flight::Ended;
+use crate::telemetry::execution::{self, Part, Report};
 
 /// The state that a connection shares with its batches in flight.
 #[derive(Default)]
@@ -57,8 +60,11 @@ pub(crate) struct SentBatch {
 impl SentBatch {
     /// Ends it with the coordinator's encoded result.
     pub(crate) fn end(self, result: &[u8], last_event: Option<Dot>, node: &Node, now: Instant) {
-        let executed = match postcard::from_bytes::<Executed<'_>>(result) {
-            Ok(executed) if self.accepts_count(executed.commands) => executed,
+        let executed = match postcard::take_from_bytes::<Executed<'_>>(result) {
+            Ok((executed, rest)) if self.accepts_count(executed.commands) => {
+                execution::receive(rest);
+                executed
+            }
             // Its writes may have been executed.
             _ => return self.fail_writes(&Reply::error("ERR cannot decode the coordinator's reply"), node, now),
         };
@@ -168,9 +174,10 @@ impl SentBatch {
         let Some(last) = parts.last() else { return };
         self.client.begin_many(parts.len(), last.command.name, self.at);
         let took = now.saturating_duration_since(self.at);
-        let mut texts = Vec::new();
-        if Ended::is_slow(took, node) {
-            for_each_command(&self.batch.text, |arguments| texts.push(slow_log_text(arguments)));
+        let timing = Timing { took, handled: Duration::ZERO };
+        let report = execution::take();
+        if report.is_some() || timing.is_notable(node) {
+            self.record_timing(*report.unwrap_or_default(), timing, indexes.clone(), node);
         }
 
         let mut errors = errors.iter().peekable();
@@ -179,8 +186,31 @@ impl SentBatch {
             let error = errors.next_if(|(at, _)| *at == index).map(|(_, text)| Reply::error(text.as_str()));
             // These two are answered at once when they come alone.
             let took = if matches!(part.role, Role::Multi | Role::Queued) { Default::default() } else { took };
-            let ended = Ended { family: part.command.family, stats_index: Some(part.stats_index), took };
-            ended.record(|| texts.get(index).cloned().unwrap_or_default(), error.as_slice(), &self.client, node);
+            Ended { family: part.command.family, stats_index: Some(part.stats_index), took }
+                .count(error.as_slice(), node);
         }
+    }
+
+    #[cold]
+    fn record_timing(&self, mut report: Report, timing: Timing, indexes: Range<usize>, node: &Node) {
+        let is_stopped = report.unmeasured.is_some() && self.batch.header.runs_alone;
+        let logs_all = is_slow(Duration::ZERO, node) && report.parts.len() < indexes.len();
+        let mut excerpts = Vec::new();
+        if is_stopped || logs_all {
+            for_each_command(&self.batch.text, |arguments| excerpts.push(excerpt(arguments)));
+        }
+        let excerpts = excerpts.get(indexes).unwrap_or_default();
+        if logs_all {
+            // The coordinator has reported only the commands that it finds slow.
+            for words in excerpts.iter().map(|excerpt| shown_words(excerpt)) {
+                let reported = report.parts.iter().find(|part| part.words == words);
+                let executed = reported.map_or(Duration::ZERO, |part| part.executed);
+                log_slow_command(Part { executed, words }, &self.client, node);
+            }
+            report.parts.clear();
+        }
+        // A batch is no command of the client's, so it has an entry only for a script that was stopped.
+        let stopped = if is_stopped && !logs_all { excerpts.last() } else { None };
+        timing.record(report, stopped.map_or(&[], |excerpt| excerpt), &[], &self.client, node);
     }
 }

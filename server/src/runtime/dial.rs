@@ -32,6 +32,9 @@ const FIRST_REDIAL_TIME: Duration = Duration::from_millis(20);
 pub(crate) async fn keep_links(mut link_requests: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>) {
     while let Some((to, address)) = link_requests.recv().await {
         node.peers.after_send.start();
+        if node.peers.avoids(address) {
+            continue;
+        }
         let own = node.peer_address();
         let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
         // An entry with this node's own address belongs to a node that had the address before.

@@ -63,7 +63,7 @@ pub(super) async fn resolve(address: &Place) -> Result<Vec<SocketAddr>, Error> {
 ///
 /// A node that has moved also dials its old address: two nodes that swapped addresses list each other at their own.
 pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<SocketAddr>) {
-    let mut moved_from = moved_from.filter(|before| !before.ip().is_unspecified());
+    let mut moved_from = moved_from.filter(|before| !before.ip().is_unspecified() && !node.peers.avoids_any());
     // The addresses at which this node has met itself.
     let mut own = BTreeSet::new();
     loop {
@@ -75,8 +75,13 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
         } else if !node.is_yet_to_join() {
             refresh_own_address(&node).await;
             let mut hosts: Vec<Place> = node.options.seeds().cloned().collect();
+            // A copy must not look for the originals of its members.
+            let is_wanted = |(_, member): &&(_, &replica::Member)| {
+                !member.peer_address.ip().is_unspecified() && !node.peers.avoids(member.peer_address)
+            };
+            let wanted: Vec<_> = silent.iter().filter(is_wanted).map(|(id, _)| **id).collect();
             node.cluster(|cluster| {
-                let names = cluster.decisions().declared(HOST).filter(|(id, _)| silent.iter().any(|it| it.0 == id));
+                let names = cluster.decisions().declared(HOST).filter(|(id, _)| wanted.contains(id));
                 hosts.extend(names.filter_map(|(_, name)| std::str::from_utf8(name).ok()?.parse().ok()));
             });
             let resolved = join_all(hosts.iter().map(resolve)).await.into_iter().flatten().flatten();
@@ -93,7 +98,9 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
 async fn probe(node: &Node, address: SocketAddr) -> Option<SocketAddr> {
     match dial(address, node, Lane::Bulk).await {
         Ok(peer) if peer.is_member && !node.view().alive.contains(&peer.node) => {
-            node.peers.connect(peer.node, peer.peer_address.unwrap_or(address), node.now_ms());
+            let address = peer.peer_address.unwrap_or(address);
+            node.peers.stop_avoiding(address);
+            node.peers.connect(peer.node, address, node.now_ms());
         }
         Err(Error::JoinsItself(_)) => return Some(address),
         _ => {}

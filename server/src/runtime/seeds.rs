@@ -1,7 +1,8 @@
 //! Finds a member at the `--join` addresses, or finds that this node must found the cluster.
 //!
 //! A new node that is one of its own seeds founds the cluster if all the others answer, none is a member, and it has the lowest id.
-//! A silent seed may be a member, so no timeout leads to a cluster.
+//! A silent seed may be a member, so no timeout leads to a cluster. Only a name that lists no other node may, after
+//! `--found-alone-after`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -39,6 +40,8 @@ pub(crate) enum Found {
     Member(NodeId, SocketAddr),
     /// The seeds have no cluster, and leave its founding to this node.
     NoCluster,
+    /// The name lists only this node, which has a cluster of its own.
+    OwnCluster,
 }
 
 /// Records a handshake that this node is about to answer.
@@ -60,6 +63,7 @@ pub(crate) async fn find(node: &Node) -> Result<Found, Error> {
     let began = Instant::now();
     let mut logged_at = began;
     let mut refused_since = None;
+    let mut alone_since = None;
     loop {
         // A name may resolve differently in the next round.
         let mut round = Round::new();
@@ -70,7 +74,18 @@ pub(crate) async fn find(node: &Node) -> Result<Found, Error> {
             return Ok(Found::NoCluster);
         }
         let has_other_seeds = round.failure.is_some() || !round.newcomers.is_empty();
-        let awaits_founding = round.has_met_itself && has_other_seeds && node.view().members.nodes.len() == 1;
+        let is_single = round.has_met_itself && node.view().members.nodes.len() == 1;
+        let is_alone = is_single && !has_other_seeds && node.options.has_one_seed_name();
+        if is_alone && !node.is_yet_to_join() {
+            return Ok(Found::OwnCluster);
+        }
+        let time_alone = if is_alone { time_to_found_alone(node) } else { None };
+        match time_alone {
+            Some(time) if alone_since.get_or_insert_with(Instant::now).elapsed() > time => return Ok(Found::NoCluster),
+            Some(_) => {}
+            None => alone_since = None,
+        }
+        let awaits_founding = is_single && (has_other_seeds || time_alone.is_some());
         let error = round.into_error(node);
         if is_refusal(&error) {
             if refused_since.is_none() {
@@ -88,6 +103,15 @@ pub(crate) async fn find(node: &Node) -> Result<Found, Error> {
         }
         sleep(REDIAL_TIME).await;
     }
+}
+
+/// Returns how long a new node must be the only one under its seeds' name before it founds a cluster, if it may.
+fn time_to_found_alone(node: &Node) -> Option<Duration> {
+    if node.membership.join.brought_keys_in_one_slot.is_some() || is_deferring(node) {
+        return None;
+    }
+    let seconds = if node.options.replicas == 1 { Some(0) } else { None };
+    node.options.found_alone_after.or(seconds).map(|seconds| Duration::from_secs(seconds).max(LISTEN_TIME))
 }
 
 fn is_refusal(error: &Error) -> bool {

@@ -3,8 +3,9 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 
-use replica::{Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, PartitionSet};
+use replica::{Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NodeId, PartitionSet};
 use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::{Placement, ServeOptions};
 use crate::error::Error;
@@ -45,19 +46,27 @@ fn kept_slot_rules(opened: &Opened) -> Option<Vec<u8>> {
     opened.node_file.as_ref().and_then(NodeFile::slot_rules)
 }
 
-fn is_one_of_several_seeds(options: &ServeOptions, peer_address: SocketAddr) -> bool {
+fn seed_addresses(options: &ServeOptions) -> Vec<SocketAddr> {
     let resolved = options.seeds().filter_map(|seed| (seed.host(), seed.port().unwrap_or(0)).to_socket_addrs().ok());
-    let addresses: Vec<SocketAddr> = resolved.flatten().collect();
-    addresses.contains(&peer_address) && addresses.len().max(options.seeds().count()) > 1
+    resolved.flatten().collect()
+}
+
+/// Returns whether a single node that is one of its own seeds keeps its cluster, so that the other seeds join that.
+fn keeps_own_cluster(options: &ServeOptions, has_keys: bool, peer_address: SocketAddr) -> bool {
+    let addresses = seed_addresses(options);
+    if !addresses.contains(&peer_address) || options.bring_keys {
+        return false;
+    }
+    let has_other_seeds = addresses.len().max(options.seeds().count()) > 1;
+    if has_other_seeds { has_keys } else { options.has_one_seed_name() }
 }
 
 /// Returns whether the node joins a cluster for the first time, and with what.
 pub(super) fn join_of(options: &ServeOptions, opened: &Opened, peer_address: SocketAddr) -> Result<Join, Error> {
     let brings_keys = options.join.is_some() && has_keys(options, opened)?;
     let mut is_first = options.join.is_some() && knows_no_peer(opened.members.as_ref());
-    // A single node with keys that gets the common command line keeps its cluster, and the other seeds join that.
-    if is_first && brings_keys && opened.members.is_some() && !options.bring_keys {
-        is_first = !is_one_of_several_seeds(options, peer_address);
+    if is_first && opened.members.is_some() {
+        is_first = !keeps_own_cluster(options, brings_keys, peer_address);
     }
     Ok(Join {
         is_first,
@@ -80,10 +89,13 @@ pub(super) fn restore(
     let mut members = opened.members.clone();
     if options.alone {
         members = members.map(|stored| stored.alone(node, ClusterId(Some(Uuid::new_v4()))));
-        if let Some(node_file) = &opened.node_file {
-            // Written before the records: at the next start, the newer of the two lists wins.
-            node_file.change(|metadata| metadata.members.clone_from(&members)).map_err(in_directory)?;
-        }
+    }
+    if let Some(name) = &options.fork_cluster {
+        members = members.map(|stored| forked(stored, node, name));
+    }
+    if let Some(node_file) = opened.node_file.as_ref().filter(|_| members != opened.members) {
+        // Written before the records: at the next start, the newer of the two lists wins.
+        node_file.change(|metadata| metadata.members.clone_from(&members)).map_err(in_directory)?;
     }
     let before = members.as_ref().and_then(|members| members.nodes.get(&node));
     let member = own_entry(before, join, name, addresses, incarnation);
@@ -113,7 +125,27 @@ pub(super) fn restore(
     let cluster = configured(cluster, options, addresses.advertised_peer, is_founder)?;
     let joined_in = opened.node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
     let cluster = cluster.joined_in(joined_in.transpose().map_err(in_directory)?.unwrap_or(Incarnation(0)));
+    // A fork's old address is that of its original.
+    let moved_from = moved_from.filter(|_| options.fork_cluster.is_none());
     Ok(Restored { cluster, has_one_slot, moved_from })
+}
+
+/// Returns the member list of the fork with this name. All copies derive the same cluster id, and no other cluster accepts that.
+fn forked(mut members: Members, node: NodeId, name: &str) -> Members {
+    let Some((origin, _)) = members.cluster.0.map(|id| id.as_u64_pair()) else { return members };
+    let cluster = ClusterId(Some(Uuid::from_u64_pair(origin, xxh3_64(name.as_bytes()))));
+    if members.cluster == cluster {
+        return members;
+    }
+    tracing::warn!("this copy leaves cluster {} for good, as part of the fork {name:?}", members.cluster);
+    members.cluster = cluster;
+    // Neither this node nor a tool may go to the originals. Each other copy announces its own addresses.
+    let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+    for (_, member) in members.nodes.iter_mut().filter(|(other, _)| **other != node) {
+        member.peer_address = nowhere;
+        member.client_address = nowhere;
+    }
+    members
 }
 
 fn decide_as_founder(decisions: &mut Decisions, founder: Actor, is_one_slot: bool, is_empty: bool) {

@@ -28,7 +28,7 @@ use crate::node::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions
 use crate::node::shards::AbortOnPanic;
 use crate::os::file_limit;
 use crate::runtime::seeds::{self, Found};
-use crate::runtime::{dial, discover, listen};
+use crate::runtime::{dial, discover, listen, rejoin};
 use crate::serve::{membership, tasks};
 
 /// The error for a remote client when no password is set.
@@ -91,6 +91,8 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
         clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
+    // No link opens before this, because a link makes the node a member at its new address.
+    rejoin::check_seeds(node).await?;
     tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
     tasks::start_on_network(node);
     tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
@@ -126,6 +128,7 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
             tokio::time::sleep(CONTACT_POLL_TIME).await;
         }
     };
+    let may_start_alone = node.config.ready_alone.get() > 0 && node.view().members.nodes.len() > 1;
     tokio::select! {
         found = seeds::find(node) => match found {
             Ok(found) => {
@@ -136,6 +139,7 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
                 match found {
                     Found::Member(other, address) => node.peers.connect(other, address, node.now_ms()),
                     Found::NoCluster => membership::found_cluster(node)?,
+                    Found::OwnCluster => {}
                 }
             }
             Err(why) if !matches!(why, Error::IdInUse(..)) && node.view().members.nodes.len() > 1 => {
@@ -144,6 +148,7 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
             Err(why) => return Err(why),
         },
         () = peers_alive => {}
+        () = tokio::time::sleep(Duration::from_millis(replica::SILENCE_MS)), if may_start_alone => {}
     }
     Ok(())
 }

@@ -147,6 +147,7 @@ impl Node {
         Self {
             id: identity.node,
             config: Config::new(&options),
+            settings: Default::default(),
             slot_moves: SlotMoves::new(application.is_some()),
             application: application.unwrap_or_else(|| Arc::new(NoProcedures)),
             started: Instant::now(),
@@ -230,11 +231,12 @@ impl Node {
         if let Some(address) = self.sync.address {
             tracing::info!("devices sync at ws://{address}/sync");
         }
-        self.resize_access_table();
+        self.keep_initial_settings();
         let has_unused_schedule = self.options.is_in_memory() && !self.options.save.is_empty();
         let schedule = has_unused_schedule.then(|| ("save".to_owned(), self.options.save.to_string()));
         self.config.ignore(self.options.ignored.iter().cloned().chain(schedule));
         self.with_cluster(|cluster, _, out| cluster.start(out));
+        self.with_cluster(|cluster, _, out| self.declare_settings(cluster, out));
         // The initial state is not a change, so nothing else would write it.
         self.save_members();
         self.save_decisions();

@@ -8,6 +8,7 @@ mod feeds;
 mod pings;
 mod quotas;
 mod renames;
+mod replacement;
 mod slots;
 mod snapshots;
 mod space;
@@ -90,6 +91,9 @@ pub(super) fn start_on_network(node: &Arc<Node>) {
     spawn_local(cluster::report_bootstrap(Task::new("bootstrap", node)));
     spawn_local(cluster::compare_clocks(Task::new("clocks", node)));
     spawn_local(cluster::announce_interests(Task::new("interests", node)));
+    if node.options.replace_same_name {
+        spawn_local(replacement::run(Task::new("replacement", node)));
+    }
 }
 
 /// Starts the other tasks that never block, on the first worker.

@@ -28,6 +28,7 @@ use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
 use crate::storage::space::Space;
+use crate::telemetry::delays::Delays;
 use crate::telemetry::latency::Histogram;
 
 pub use appender::Piece;
@@ -102,6 +103,8 @@ pub struct Disk {
     log: Option<Arc<Logged>>,
     /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
+    /// The delays of the disk, and those of commands.
+    pub(crate) delays: Arc<Delays>,
     activity: Arc<Activity>,
     pub(crate) space: Arc<Space>,
 }
@@ -134,18 +137,20 @@ impl Disk {
         on_progress: OnProgress,
     ) -> Result<Self, Error> {
         let (jobs, queue) = channel();
+        let delays = Arc::<Delays>::default();
         let checkpoint_requests = log.is_some().then(Arc::<AtomicU64>::default);
         let checkpointer = log
             .clone()
             .zip(checkpoint_requests.clone())
-            .map(|(log, it)| Checkpointer::start(log, it, Arc::clone(&space)))
+            .map(|(log, it)| Checkpointer::start(log, it, Arc::clone(&space), Arc::clone(&delays)))
             .transpose();
-        let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
+        let checkpointer = checkpointer.map_err(Error::Thread)?;
+        let writer = Writer::new(Arc::clone(&records), checkpointer, durability, Arc::clone(&delays), on_progress);
         let syncs = Arc::clone(&writer.syncs);
         let activity = Arc::clone(&writer.activity);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
         let thread = Arc::new(Mutex::new(Some(spawned.map_err(Error::Thread)?)));
-        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs, activity, space })
+        Ok(Self { records, jobs, thread, checkpoint_requests, log, syncs, delays, activity, space })
     }
 
     /// Returns how long the current write or sync of the log has taken so far.

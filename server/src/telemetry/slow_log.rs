@@ -1,4 +1,4 @@
-//! The slow log. A command's time runs from reading it until its reply is ready.
+//! The slow log. A command's time is that of its execution, without any wait.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -10,8 +10,8 @@ use crate::resp::Reply;
 /// The default limit on entries.
 const MAX_ENTRIES: usize = 128;
 /// The limits at which a command is truncated.
-const MAX_ARGUMENTS: usize = 32;
-const MAX_ARGUMENT_BYTES: usize = 128;
+pub(crate) const MAX_ARGUMENTS: usize = 32;
+pub(crate) const MAX_ARGUMENT_BYTES: usize = 128;
 
 /// The most recent slow commands.
 #[derive(Debug, Default)]
@@ -31,20 +31,21 @@ impl SlowLog {
 
     /// Records a slow command.
     pub fn note(&self, duration: Duration, command: &[Vec<u8>], address: &str, client_name: String) {
-        self.note_within(MAX_ENTRIES, duration, command, address, client_name);
+        let truncate = |argument: &Vec<u8>| argument[..argument.len().min(MAX_ARGUMENT_BYTES)].to_vec();
+        let words = command.iter().take(MAX_ARGUMENTS).map(truncate).collect();
+        self.note_within(MAX_ENTRIES, duration, words, address, client_name);
     }
 
-    /// As [`Self::note`], in a log of this length.
+    /// Records a command that is already shortened, in a log of this length.
     pub(crate) fn note_within(
         &self,
         entries: usize,
         duration: Duration,
-        command: &[Vec<u8>],
+        words: Vec<Vec<u8>>,
         address: &str,
         client_name: String,
     ) {
-        let truncate = |argument: &Vec<u8>| argument[..argument.len().min(MAX_ARGUMENT_BYTES)].to_vec();
-        let command = Reply::array(command.iter().take(MAX_ARGUMENTS).map(truncate));
+        let command = Reply::array(words);
         let micros = Reply::Integer(duration.as_micros() as i64);
         self.with(|log| {
             let id = Reply::Integer(log.next_id as i64);

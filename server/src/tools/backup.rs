@@ -1,12 +1,14 @@
-//! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
+//! `dotted backup`: saves keys as a file of commands that recreate them, and reads such a file.
 //!
 //! A backup is a sequence of RESP commands, some of which only Dotted has. It ends with a trailer that any server
-//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 7
-//! if the file has an automatic slot rule or a field whose siblings have different TTLs, else 6
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 8
+//! if the file has users, else 7 if it has an automatic slot rule or a field whose siblings have different TTLs, else 6
 //! if the file has an [optional command](OPTIONAL) or a slot rule, else 5 if it has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
 //! else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
 //! Restored writes get new dots from the target cluster, so no dot of the old cluster is reused.
+
+mod restore;
 
 use std::fs::File;
 use std::io::Read;
@@ -23,12 +25,13 @@ use crate::keyspace::rdb::output::{Dialect, FIELD_TTL_VERSION, OLDEST_VERSION};
 use crate::os::files;
 use crate::request::error::SLOTS_MOVED;
 use crate::request::snapshot::SNAPSHOT_LOST;
-use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, info_field, number, select, strings, text};
-use crate::tools::copy::{
-    KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of, write_rdb,
+use crate::tools::client::{
+    Argv, Client, ServerOptions, argv, argv_of, bytes, encode, field, info_field, items, named, select, strings, text,
 };
+use crate::tools::copy::{Outcome, SEND_BYTES, Selection, Sink, copy, write_rdb};
 use crate::tools::import::note_other_masters;
-use crate::tools::progress::bar;
+
+pub use restore::{RestoreOptions, restore};
 
 const TRAILER: &str = "dotted-backup";
 
@@ -55,6 +58,9 @@ pub struct BackupOptions {
     /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
+    /// Include the cluster's users (DOT.ACL), with the hashes of their passwords.
+    #[arg(long)]
+    users: bool,
     /// The format of the file [default: commands, or rdb with --rdb-target or --rdb-version].
     #[arg(long, value_enum)]
     format: Option<Format>,
@@ -69,18 +75,6 @@ pub struct BackupOptions {
     /// RDB file cannot hold it. Each loss is still reported.
     #[arg(long)]
     accept_losses: bool,
-}
-
-/// The flags of `dotted restore`.
-#[derive(Args, Clone, Debug)]
-pub struct RestoreOptions {
-    /// The backup file.
-    pub file: PathBuf,
-    #[command(flatten)]
-    to: ServerOptions,
-    /// Restore even if the server has keys. Each key in the backup replaces the existing key of that name.
-    #[arg(long)]
-    replace: bool,
 }
 
 /// Writes the keys of a server into a file.
@@ -101,7 +95,8 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let rdb_flag = options.rdb_version.map(|_| "--rdb-version").or(options.rdb_target.map(|_| "--rdb-target"));
     let dialect = options.rdb_version.map_or(Dialect::of_target(options.rdb_target), Dialect::of_version);
     let mut outcome = with_restarts(|| match (options.format, rdb_flag) {
-        (None | Some(Format::Commands), None) => write_commands(&mut from, selection, &options.file),
+        (None | Some(Format::Commands), None) => write_commands(&mut from, selection, options),
+        _ if options.users => Err(Error::Setting("--users".to_owned(), "an RDB file cannot hold users".to_owned())),
         (Some(Format::Commands), Some(flag)) => {
             Err(Error::Setting(flag.to_owned(), "it is only for --format rdb".to_owned()))
         }
@@ -139,7 +134,9 @@ pub(super) fn unreachable_majority(from: &mut Client) -> Option<String> {
     (unreachable > replicas.min(members) / 2).then(|| format!("{unreachable} of {members} members are unreachable"))
 }
 
-fn write_commands(from: &mut Client, selection: Selection<'_>, path: &Path) -> Result<Outcome, Error> {
+fn write_commands(from: &mut Client, selection: Selection<'_>, options: &BackupOptions) -> Result<Outcome, Error> {
+    let path = &options.file;
+    let users = if options.users { user_commands(from)? } else { Vec::new() };
     if path.extension().is_some_and(|ending| ending == "rdb") {
         tracing::warn!("{} gets commands, which Redis does not load as a dump: add --format rdb", path.display());
     }
@@ -147,64 +144,40 @@ fn write_commands(from: &mut Client, selection: Selection<'_>, path: &Path) -> R
     let out = BufWriter::new(files::create_private(&partial).map_err(|why| Error::File(partial.clone(), why))?);
     let to = FileSink { out, path: partial.clone(), checksum: crc32fast::Hasher::new(), version: 1, database: 0 };
     // A partial backup is useless, and may be what filled the disk.
-    let outcome = write_all(from, selection, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
+    let outcome = write_all(from, selection, users, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
     files::rename_durably(&partial, path).map(|()| outcome).map_err(|why| Error::File(path.to_owned(), why))
 }
 
-fn write_all(from: &mut Client, selection: Selection<'_>, mut to: FileSink) -> Result<Outcome, Error> {
+/// Returns the commands that recreate the cluster's users.
+fn user_commands(from: &mut Client) -> Result<Vec<Argv>, Error> {
+    let mut commands = Vec::new();
+    for user in items(&from.call_line("DOT.ACL LIST")?) {
+        let Some(rules) = named(user, "cluster-rules").map(bytes).filter(|rules| !rules.is_empty()) else { continue };
+        // They clear what `reset` does, and leave the flags as they were saved.
+        let mut command =
+            argv_of(&format!("DOT.ACL SETUSER {} resetpass resetkeys clearselectors", field(user, "user")));
+        command.extend(rules.split(|byte| *byte == b' ').map(<[u8]>::to_vec));
+        commands.push(command);
+    }
+    Ok(commands)
+}
+
+fn write_all(
+    from: &mut Client,
+    selection: Selection<'_>,
+    users: Vec<Argv>,
+    mut to: FileSink,
+) -> Result<Outcome, Error> {
     let outcome = copy(from, selection, &mut to)?;
+    // They come last, because they may take away the rights of the user who restores them.
+    for command in users {
+        to.put_keyless(command)?;
+    }
     let trailer = format!("{TRAILER} {} {} {:08x}", to.version, outcome.copied, to.checksum.clone().finalize());
     to.put(argv([&b"ECHO"[..], trailer.as_bytes()]))?;
     // The caller renames the file next, which must never put a partial backup in place of a complete one.
     let synced = to.out.flush().and_then(|()| to.out.get_ref().sync_all());
     synced.map(|()| outcome).map_err(|why| Error::File(to.path, why))
-}
-
-/// Verifies a whole backup file, then sends its commands to a server.
-///
-/// # Errors
-/// [`Error::NotABackup`], before anything is sent, if the file is damaged or truncated. [`Error::NotEmpty`] if the
-/// server has keys. [`Error::NotAllTaken`], after all other keys are restored, if some were rejected.
-pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
-    let mut databases = Vec::new();
-    let keys = read_backup(&options.file, &mut |command| {
-        databases.extend(selected_database(&command));
-        Ok(())
-    })?;
-    let first = options.to.node.database.unwrap_or(0);
-    if first > 0 && !databases.is_empty() {
-        let why = "the backup has several databases: give an address without a database".to_owned();
-        return Err(Error::Setting(options.to.node.to_string(), why));
-    }
-    let mut client = options.to.connect()?;
-    let mut existing = 0;
-    for database in databases.into_iter().chain([first]) {
-        client.select(database)?;
-        existing += number(&client.call_line("DBSIZE")?);
-    }
-    if existing > 0 && !options.replace {
-        return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: existing.unsigned_abs() });
-    }
-    let bar = bar(keys, KEYS_PROGRESS);
-    let mut to = ServerSink::new(client, if options.replace { OnExisting::Replace } else { OnExisting::AssumeEmpty });
-    let mut last = None;
-    read_backup(&options.file, &mut |command| {
-        if [&b"FUNCTION"[..], b"DOT.BUCKET", b"DOT.SLOTS"].contains(&command[0].as_slice()) {
-            return to.put_keyless(command);
-        }
-        if let Some(database) = selected_database(&command) {
-            last = None;
-            return to.client()?.select(database);
-        }
-        if last.as_deref() != Some(key_of(&command)) {
-            last = Some(key_of(&command).to_vec());
-            to.should_copy(&[key_of(&command)])?;
-            bar.inc(1);
-        }
-        to.put(command)
-    })?;
-    bar.finish_and_clear();
-    to.finish(&mut Outcome { copied: keys, ..Outcome::default() }, "restored")
 }
 
 /// Returns the database that a command selects.
@@ -243,7 +216,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
             if command.len() == 2 && command[0] == b"ECHO" {
                 let trailer = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6", "7"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6", "7", "8"].contains(version));
                 let version = version.ok_or_else(|| invalid("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if trailer != format!("{TRAILER} {version} {keys} {:08x}", checksum.finalize()) {
@@ -300,6 +273,7 @@ impl Sink for FileSink {
 
     fn put(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
+            b"DOT.ACL" => 8,
             b"DOT.SLOTS" if command[2] == b"AUTOMATIC" => 7,
             b"DOT.IMPORT" if command.len() > 5 && command[2] == FIELD_TTL.as_bytes() => 7,
             b"EVAL" | b"DOT.SLOTS" => 6,

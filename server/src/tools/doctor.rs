@@ -15,7 +15,7 @@ use crate::tools::client::{Address, Client, ServerOptions, field, info_field, it
 use crate::tools::cluster::{Member, layout_of, members, nodes, total, unreachable_nodes};
 use crate::tools::layout::is_automatic;
 use crate::tools::slots;
-use crate::tools::status::losses_of;
+use crate::tools::status::{SETTINGS_ADVICE, losses_of};
 use crate::tools::table::print;
 
 /// The clock offset that can noticeably affect which concurrent value is shown, and when keys expire.
@@ -103,6 +103,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     check_contact(&all, &reports, &mut findings);
     check_versions(&reports, &mut findings);
     users::check(&reports, &mut findings);
+    check_settings(&reports, &mut findings);
     check_layout(&layout, &mut findings);
     for finding in slots::findings(&mut client, &layout) {
         if finding.needs_attention { findings.warn(finding.text) } else { findings.ok(finding.text) }
@@ -258,6 +259,21 @@ fn check_versions(reports: &[NodeReport], findings: &mut Findings) {
         several => {
             findings.warn(format!("members run different versions ({}): upgrade all to the latest", several.join(", ")))
         }
+    }
+}
+
+fn check_settings(reports: &[NodeReport], findings: &mut Findings) {
+    // Each member compares itself with those that it reaches, so their reports are the same unless some are cut off.
+    let mut differences: Vec<&str> = reports.iter().map(|report| report.info("differing_settings")).collect();
+    differences.retain(|text| !text.is_empty());
+    cold::sort(&mut differences);
+    differences.dedup();
+    for text in &differences {
+        findings.warn(format!("settings differ: {text}; {SETTINGS_ADVICE}"));
+    }
+    let have_all_compared = reports.iter().all(|report| info_field(&report.info, "differing_settings").is_some());
+    if differences.is_empty() && reports.len() > 1 && have_all_compared {
+        findings.ok("the members agree on the settings that they should share");
     }
 }
 

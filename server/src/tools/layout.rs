@@ -96,8 +96,8 @@ pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
         LayoutTask::Show(server) => show(&layout_of(&mut server.connect()?)?),
         LayoutTask::Stage(options) => return stage_one(options),
         LayoutTask::Plan(server) => {
-            let plan = plan(&mut server.connect()?)?;
-            print(format_args!("{}commit it: dotted layout commit {}\n", format_plan(&plan), field(&plan, "plan")));
+            let id = show_plan(&mut server.connect()?)?;
+            print(format_args!("commit it: dotted layout commit {id}\n"));
         }
         LayoutTask::Commit(options) => return commit_one(options),
         LayoutTask::Revert(server) => {
@@ -108,7 +108,7 @@ pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether placement is still automatic, that is, no operator has committed a layout.
+/// Returns whether placement is automatic under a layout, or after a plan.
 pub(super) fn is_automatic(layout: &OwnedFrame) -> bool {
     field(layout, "placement").starts_with("automatic")
 }
@@ -190,13 +190,17 @@ pub(super) fn revert(client: &mut Client) -> Result<(), Error> {
     client.call_line("DOT.LAYOUT REVERT").map(drop)
 }
 
-/// Returns the plan for the staged changes.
-pub(super) fn plan(client: &mut Client) -> Result<OwnedFrame, Error> {
-    client.call_line("DOT.LAYOUT PLAN")
+/// Prints the plan for the staged changes, and returns its id.
+pub(super) fn show_plan(client: &mut Client) -> Result<String, Error> {
+    let plan = client.call_line("DOT.LAYOUT PLAN")?;
+    print(format_plan(&plan));
+    if is_automatic(&layout_of(client)?) && !is_automatic(&plan) {
+        print("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
+    }
+    Ok(field(&plan, "plan"))
 }
 
-/// Formats a plan for display.
-pub(super) fn format_plan(plan: &OwnedFrame) -> String {
+fn format_plan(plan: &OwnedFrame) -> String {
     let mut table = Table::new(PLAN_HEADING);
     for node in nodes(plan) {
         let names = ["node", "zone", "capacity", "fair-share", "owns-now", "owns-then", "receives", "gives"];
@@ -266,9 +270,7 @@ fn commit_one(options: &CommitOptions) -> Result<(), Error> {
             if staged(&mut client)?.is_empty() {
                 print("nothing is staged on this node: commit changes on the node where they were staged\n");
             }
-            let plan = plan(&mut client)?;
-            print(format_plan(&plan));
-            field(&plan, "plan")
+            show_plan(&mut client)?
         }
     };
     commit(&mut client, &id)?;

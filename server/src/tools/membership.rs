@@ -8,7 +8,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::error::Error;
 use crate::tools::client::{Client, ServerOptions, field, number_in};
 use crate::tools::cluster::{Member, layout_of, members, nodes};
-use crate::tools::layout::{commit, format_plan, is_automatic, plan, revert, role, stage, staged, wait};
+use crate::tools::layout::{commit, is_automatic, revert, role, show_plan, stage, staged, wait};
 use crate::tools::table::print;
 
 /// The flags that control committing and waiting.
@@ -58,8 +58,9 @@ pub struct LeaveOptions {
 pub struct ReplaceOptions {
     /// The member to replace. If it is unreachable, it is removed permanently.
     old: String,
-    /// The replacement: a member that was started with `dotted serve --join`.
-    new: String,
+    /// The replacement: a member that was started with `dotted serve --join` [default: the one that is up and has the
+    /// same name].
+    new: Option<String>,
     #[command(flatten)]
     agreement: Agreement,
     #[command(flatten)]
@@ -120,11 +121,12 @@ pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
 /// As [`join`].
 pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
-    if options.old == options.new {
-        return Err(Error::NotWell(format!("{} cannot replace itself", options.old)));
-    }
-    let old = find(&mut client, &options.server, &options.old)?;
-    let new = find(&mut client, &options.server, &options.new)?;
+    let (old, new) = match &options.new {
+        Some(new) if *new != options.old => {
+            (find(&mut client, &options.server, &options.old)?, find(&mut client, &options.server, new)?)
+        }
+        _ => namesakes(&mut client, &options.server, &options.old)?,
+    };
     if !new.is_alive {
         return Err(Error::NotWell(format!("{} is unreachable: start it first", new.name)));
     }
@@ -140,6 +142,27 @@ pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
         print(format_args!("{} {}\n", old.name, removal_advice(&old.name)));
     }
     Ok(())
+}
+
+/// Returns the unreachable member with this name, and the one that is up. The cluster shows them as `name~id`.
+fn namesakes(client: &mut Client, server: &ServerOptions, name: &str) -> Result<(Member, Member), Error> {
+    let mut all = members(client, server)?;
+    all.retain(|member| member.name.rsplit_once('~').is_some_and(|(shared, _)| shared == name));
+    let (alive, dead): (Vec<Member>, Vec<Member>) = all.into_iter().partition(|member| member.is_alive);
+    match (&dead[..], &alive[..]) {
+        ([old], [new]) => Ok((old.clone(), new.clone())),
+        ([], []) => {
+            find(client, server, name)?;
+            Err(Error::NotWell(format!(
+                "{name} cannot replace itself: start an empty node with that name and --join, or name another member"
+            )))
+        }
+        _ => Err(Error::NotWell(format!(
+            "{} members named {name} are unreachable and {} are up: give both names as `dotted status` shows them",
+            dead.len(),
+            alive.len()
+        ))),
+    }
 }
 
 fn removal_advice(member: &str) -> String {
@@ -183,16 +206,6 @@ fn plan_and_commit(client: &mut Client, agreement: &Agreement, changes: &[Vec<St
         return Ok(());
     }
     if agreement.no_wait { Ok(()) } else { wait(client, agreement.timeout) }
-}
-
-/// Prints the plan for the staged changes, and returns its id.
-fn show_plan(client: &mut Client) -> Result<String, Error> {
-    let plan = plan(client)?;
-    print(format_plan(&plan));
-    if is_automatic(&layout_of(client)?) {
-        print("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
-    }
-    Ok(field(&plan, "plan"))
 }
 
 /// Shows and commits the plan. Automatic placement can change the layout in between, just after a node has joined.

@@ -13,6 +13,8 @@ use crate::tools::layout::node_cells;
 use crate::tools::slots;
 use crate::tools::table::{Table, print};
 
+pub(super) const SETTINGS_ADVICE: &str = "use DOT.CONFIG SET, or give all nodes the same flags";
+
 /// The flags of `dotted status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusOptions {
@@ -34,7 +36,7 @@ pub struct StatusOptions {
 ///
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the queried node has lost data or found damaged
-/// records, a member is unreachable or far behind, or a partition is bootstrapping.
+/// records, a member is unreachable or far behind, or a partition is bootstrapping or has too few copies.
 pub fn status(options: &StatusOptions) -> Result<(), Error> {
     if options.alive {
         return check_alive(&options.server);
@@ -107,6 +109,9 @@ impl Report<'_> {
         if let Ok(keys @ 1..) = self.info("conflict_keys").parse::<u64>() {
             print(format_args!("keys with conflicts: {keys}; `dotted conflicts` shows and resolves them\n"));
         }
+        if !self.info("differing_settings").is_empty() {
+            print(format_args!("settings differ: {}; {SETTINGS_ADVICE}\n", self.info("differing_settings")));
+        }
     }
 
     /// Returns the reasons why the cluster is unhealthy.
@@ -134,6 +139,13 @@ impl Report<'_> {
             // Earlier releases report no progress.
             let progress = self.info("bootstrap_progress");
             faults.push(if progress.is_empty() { fault } else { format!("{fault} ({progress})") });
+        }
+        // An unreachable or bootstrapping member already explains it.
+        if silent.is_empty() && bootstrapping == 0 && !self.info("too_few_copies").is_empty() {
+            faults.push(format!(
+                "{}: add a node or give one a share (dotted join), or keep fewer (dotted layout stage --replicas)",
+                self.info("too_few_copies")
+            ));
         }
         let mut behind = BTreeSet::<String>::new();
         for node in nodes(self.layout) {

@@ -1,17 +1,15 @@
 //! The `ACL` command: this node's users and their permissions.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use rustls::crypto::ring;
 
-use crate::acl::{CATEGORIES, Catalog, Required, User};
-use crate::clients::pubsub::Topic;
-use crate::command::authorize;
+use crate::acl::{CATEGORIES, Catalog, User};
 use crate::command::spec::registry::find;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
+use crate::command::{audit, authorize};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -56,16 +54,24 @@ fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         }
         _ => subcommands::unknown(arguments),
     };
+    if matches!(sub.as_str(), "SETUSER" | "DELUSER" | "LOAD" | "SAVE") && !reply.is_error() {
+        audit::record(arguments, session);
+    }
     reply.into()
 }
 
-fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
-    let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
-    if arguments.get(2).iter().any(is_blank) {
-        return Reply::error("ERR Usernames can't contain spaces or null characters");
+/// Checks the name of a new user.
+pub(in crate::command) fn parse_user_name(name: &[u8]) -> Result<&str, Reply> {
+    if name.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0) {
+        return Err(Reply::error("ERR Usernames can't contain spaces or null characters"));
     }
-    let Ok(name) = std::str::from_utf8(arguments.get(2)) else {
-        return Reply::error("ERR Usernames must be valid UTF-8");
+    std::str::from_utf8(name).map_err(|_| Reply::error("ERR Usernames must be valid UTF-8"))
+}
+
+fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
+    let name = match parse_user_name(arguments.get(2)) {
+        Ok(name) => name,
+        Err(refused) => return refused,
     };
     let user = node.acl.set(name, &arguments.skip(3).collect::<Vec<_>>());
     ok_or_error(user.map(|user| end_forbidden_subscriptions(&user, session, node)))
@@ -73,24 +79,7 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
 
 /// Disconnects the user's clients that subscribe to a channel that is now forbidden, or that may no longer monitor.
 fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) {
-    if user.is_unrestricted() {
-        return;
-    }
-    let clients: Vec<_> = node.clients.all().into_iter().filter(|client| client.belongs_to(user.name())).collect();
-    let ids: HashSet<u64> = clients.iter().map(|client| client.id).collect();
-    let rights = user.rights();
-    let mut to_disconnect = HashSet::new();
-    if authorize::check_for_http(user, &["MONITOR".into()]).is_err() {
-        to_disconnect.extend(node.monitors.ids());
-    }
-    for (id, topic, name) in node.pubsub.subscriptions_of(&ids) {
-        let wanted =
-            Required { channels: vec![&name], channels_are_patterns: topic == Topic::Pattern, ..Required::default() };
-        if rights.check(&wanted).is_err() {
-            to_disconnect.insert(id);
-        }
-    }
-    disconnect(clients.iter().filter(|client| to_disconnect.contains(&client.id)), session);
+    disconnect(node.forbidden_clients(user).iter(), session);
 }
 
 /// Closes connections. The caller's own closes after its reply.

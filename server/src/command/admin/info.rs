@@ -9,7 +9,6 @@ use replica::{Answer, Failure, KeyCount, Namespace, PARTITIONS, PartitionId, Req
 
 use crate::clients::pubsub::Topic;
 use crate::command::admin::reflection::name_of;
-use crate::command::admin::settings::durability;
 use crate::command::admin::snapshots::write_commands;
 use crate::command::data::keys::census;
 use crate::command::requests::partition_request;
@@ -18,6 +17,7 @@ use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
 use crate::node::Node;
 use crate::node::conditions::disk_problems;
+use crate::node::redundancy::Shortage;
 use crate::os::memory::resident_bytes;
 use crate::peer::Versions;
 use crate::request::arguments::Arguments;
@@ -180,7 +180,7 @@ fn persistence(node: &Node) -> Lines {
         ("aof_enabled", u8::from(!node.options.is_in_memory()).to_string()),
         ("aof_rewrite_in_progress", "0".to_owned()),
         ("aof_last_write_status", "ok".to_owned()),
-        ("durability", durability(node).to_owned()),
+        ("durability", node.options.durability_name().to_owned()),
         ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
         ("unacknowledged_losses", node.storage.losses.all().len().to_string()),
     ]
@@ -214,6 +214,7 @@ fn dotted(node: &Node) -> Lines {
     let bootstrapping = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
     let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
     let own = view.members.nodes.get(&node.id);
+    let differences: Vec<String> = node.setting_differences().iter().map(ToString::to_string).collect();
     vec![
         ("node", view.name(node.id)),
         ("node_id", node.id.to_string()),
@@ -238,6 +239,8 @@ fn dotted(node: &Node) -> Lines {
         ("bootstrap_progress", node.membership.bootstrap.describe().unwrap_or_default()),
         ("conflict_keys", node.conflict_keys().to_string()),
         ("disk_problems", disk_problems(&view).unwrap_or_default()),
+        ("too_few_copies", Shortage::of(&view).map(|shortage| shortage.to_string()).unwrap_or_default()),
+        ("differing_settings", differences.join("; ")),
         ("partitions", PARTITIONS.to_string()),
         ("partitions_serving", serving.to_string()),
         ("partitions_filling", bootstrapping.to_string()),

@@ -1,4 +1,4 @@
-//! Server commands: `TIME`, `SLOWLOG`, `LATENCY`, `SHUTDOWN` and others.
+//! Server commands: `TIME`, `ROLE`, `SHUTDOWN` and others.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::resp::{Reply, parse_integer};
+use crate::resp::Reply;
 
 const GROUP: &str = "server";
 
@@ -33,10 +33,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Does nothing: the storage engine compacts automatically.",
         bgrewriteaof,
     ),
-    on_connection("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "Reads or clears the log of slow commands.", slowlog)
-        .subcommands(subcommands::SLOWLOG),
-    on_connection("LATENCY", -2, &["admin"], NO_KEYS, GROUP, "Returns latencies by command group.", latency)
-        .subcommands(subcommands::LATENCY),
     on_connection("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "Lists no modules.", module)
         .subcommands(subcommands::MODULE),
     on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Shuts this node down.", shutdown)
@@ -54,50 +50,6 @@ fn role(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
 
 fn bgrewriteaof(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
     Reply::status("Background append only file rewriting started").into()
-}
-
-fn slowlog(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let count = match (arguments.len(), parse_integer(arguments.get(2))) {
-        (2, _) => Some(10),
-        (3, Some(-1)) => Some(usize::MAX),
-        (3, Some(count)) => usize::try_from(count).ok(),
-        _ => None,
-    };
-    let reply = match (arguments.keyword(1).as_str(), count) {
-        ("GET", Some(count)) => Reply::Array(node.slow_log.latest(count)),
-        ("GET", None) => Reply::error("ERR count should be greater than or equal to -1"),
-        ("LEN", _) => Reply::count(node.slow_log.len()),
-        ("RESET", _) => {
-            node.slow_log.clear();
-            Reply::ok()
-        }
-        _ => subcommands::unknown(arguments),
-    };
-    reply.into()
-}
-
-fn latency(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let reply = match arguments.keyword(1).as_str() {
-        "HISTOGRAM" => histograms(arguments, node),
-        "LATEST" | "HISTORY" => Reply::Array(Vec::new()),
-        "RESET" => Reply::Integer(0),
-        "DOCTOR" => Reply::Verbatim("No latency events are recorded; SLOWLOG GET lists slow commands.".to_owned()),
-        _ => subcommands::unknown(arguments),
-    };
-    reply.into()
-}
-
-/// Returns histograms in Redis' format, but per command group (`COMMAND DOCS` has each command's group).
-fn histograms(arguments: &Arguments<'_>, node: &Node) -> Reply {
-    let is_wanted =
-        |family: &str| arguments.len() == 2 || arguments.skip(2).any(|it| it.eq_ignore_ascii_case(family.as_bytes()));
-    let integer = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let all = node.latencies.histograms().into_iter().filter(|(family, ..)| is_wanted(family));
-    Reply::map(all.map(|(family, calls, buckets)| {
-        let buckets = Reply::map(buckets.into_iter().map(|(micros, count)| (integer(micros), integer(count))));
-        let fields = [(Reply::copied(b"calls"), integer(calls)), (Reply::copied(b"histogram_usec"), buckets)];
-        (Reply::copied(family.as_bytes()), Reply::map(fields))
-    }))
 }
 
 fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {

@@ -1,7 +1,7 @@
 //! Executes a batch on its coordinator, and encodes the replies for the client.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use replica::{Failure, Keys};
 
@@ -10,6 +10,7 @@ use crate::command::execute::execute_resolved;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::resolve;
 use crate::command::spec::{Command, KeySpec};
+use crate::command::timing::Stopwatch;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::batch::{Executed, Header, stopped_at};
@@ -68,6 +69,7 @@ struct Run<'n> {
     replies: Vec<u8>,
     /// The replies for `EXEC`, since `MULTI`.
     transaction: Option<Vec<Reply>>,
+    stopwatch: Stopwatch,
     script_time: Duration,
     /// Whether a read was left out for its size.
     has_large_read: bool,
@@ -83,6 +85,7 @@ impl<'n> Run<'n> {
             errors: Vec::new(),
             replies: Vec::with_capacity(USUAL_REPLY_BYTES),
             transaction: None,
+            stopwatch: Stopwatch::start(),
             script_time: Duration::ZERO,
             has_large_read: false,
         }
@@ -152,13 +155,13 @@ impl<'n> Run<'n> {
         if self.transaction.as_ref().is_none_or(Vec::is_empty) {
             keys.set_charged_bytes(0)?;
         }
+        let outcome = execute_resolved(command, arguments, keys, node);
+        let executed = self.stopwatch.lap(arguments, node);
         if command.keys != KeySpec::Scripted {
-            return execute_resolved(command, arguments, keys, node);
+            return outcome;
         }
 
-        let began = Instant::now();
-        let outcome = execute_resolved(command, arguments, keys, node);
-        self.script_time += began.elapsed();
+        self.script_time += executed;
         // The client's node executes the other commands again, and must not repeat a script that ran to its time limit.
         outcome.map_err(|failure| {
             let failure = if self.transaction.is_some() { as_execabort(failure) } else { failure };

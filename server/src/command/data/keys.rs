@@ -10,6 +10,7 @@ use replica::{
 };
 
 use crate::acl::Access;
+use crate::command::audit;
 use crate::command::limits::{check_name, check_pattern};
 use crate::command::requests::found_in;
 use crate::command::requests::{
@@ -37,6 +38,7 @@ use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
 use crate::request::via::Via;
 use crate::resp::Reply;
+use crate::telemetry::execution;
 
 use scan::scan;
 pub(crate) use scan::{KeyFilter, scan_keys};
@@ -353,6 +355,14 @@ impl Drop for FlushGuard {
 fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     if arguments.len() > 2 || arguments.len() == 2 && !arguments.is(1, "ASYNC") && !arguments.is(1, "SYNC") {
         return Reply::syntax_error().into();
+    }
+    let database = if arguments.is(0, "FLUSHDB") { Some(session.database.index() as u8) } else { None };
+    if session.is_in_call {
+        // The client's node knows its address.
+        execution::note(|report| report.add_flush(database));
+    } else if !session.is_for_rdb_file {
+        // It is logged first, because one that fails may have removed some keys.
+        audit::record_text(&audit::describe_flush(database), &session.client);
     }
     node.tracking.begin_flush();
     let guard = FlushGuard(Arc::clone(node));

@@ -7,6 +7,7 @@ use replica::{ByteString, Capabilities, Locality, MAX_DECISION_NAME_BYTES, Quoru
 
 use crate::acl::User;
 use crate::cold;
+use crate::command::audit;
 use crate::command::dot::{named, slot_buckets};
 use crate::command::feed_reader::started_feed;
 use crate::command::slot_moves::{self, Edit, Unmoved};
@@ -45,6 +46,15 @@ const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [CONDITIONAL] [EVICTABL
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let step = run_subcommand(arguments, session, node);
+    if arguments.is(1, "SET") || arguments.is(1, "DEL") {
+        audit::record_started(step, arguments, session)
+    } else {
+        step
+    }
+}
+
+fn run_subcommand(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let reply = match (arguments.keyword(1).as_str(), arguments.len()) {
         ("SET", 4..) => return set(arguments, session, node).unwrap_or_else(Step::Reply),
         ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),

@@ -9,6 +9,7 @@ use replica::{
 };
 
 use crate::cold;
+use crate::command::audit;
 use crate::command::dot::{named, text};
 use crate::command::requests::request;
 use crate::command::slot_moves::search::estimated_seconds;
@@ -46,7 +47,7 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         ("SHOW", 2) => Ok(show(node)),
         ("STAGE", 4..) => stage(arguments, node),
         ("PLAN", 2) => return plan(session, node),
-        ("COMMIT", 3) => commit(arguments, node),
+        ("COMMIT", 3) => commit(arguments, session, node),
         ("REVERT", 2) => {
             node.with_cluster(|cluster, _, _| cluster.revert());
             Ok(Reply::ok())
@@ -125,14 +126,23 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     outcome.map(|()| Reply::ok()).map_err(|why| refused(&why, node))
 }
 
-fn commit(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
+fn commit(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Reply, Reply> {
     let id = u64::from_str_radix(&arguments.text(2), 16);
     let id = id.map_err(|_| Reply::error("ERR COMMIT takes the plan id that DOT.LAYOUT PLAN returned"))?;
+    let before = node.view();
+    let mut staged = Vec::new();
     let mut outcome = Ok(());
-    node.with_cluster(|cluster, now, out| outcome = cluster.commit(id, now, out));
+    node.with_cluster(|cluster, now, out| {
+        staged = cluster.staged().to_vec();
+        outcome = cluster.commit(id, now, out);
+    });
     outcome.map_err(|why| refused(&why, node))?;
     node.save_members();
-    tracing::info!("an operator committed layout plan {id:x}");
+    let changes: Vec<String> = staged.iter().map(|change| describe_change(change, &before)).collect();
+    audit::record_text(&format!("an operator committed layout plan {id:x}: {:?}", changes.join(", ")), &session.client);
+    if before.members.layouts.are_automatic() && !node.view().members.layouts.are_automatic() {
+        tracing::warn!("automatic placement has ended: a node that joins from now on owns nothing until `dotted join`");
+    }
     Ok(Reply::ok())
 }
 
@@ -304,5 +314,6 @@ fn describe_plan(
         ("bytes", bytes(&|_| true)),
         ("one-slot-bytes", total_bytes(common.iter().copied(), sizes)),
         ("spread", spread),
+        ("placement", text(if proposal.layout.is_automatic() { "automatic" } else { "committed" })),
     ])
 }

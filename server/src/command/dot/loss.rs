@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::command::audit;
 use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -20,12 +21,13 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 )
 .subcommands(subcommands::DOT_LOSS)];
 
-fn loss(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+fn loss(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match arguments.keyword(1).as_str() {
         "LIST" => Reply::Array(node.storage.losses.all().into_iter().map(Reply::bulk).collect()),
         "ACK" => match node.storage.losses.acknowledge() {
             Ok(count) => {
                 tracing::info!("an operator has acknowledged {count} losses of data");
+                audit::record(arguments, session);
                 Reply::count(count)
             }
             Err(why) => Reply::error(format!("ERR cannot remove the record of the loss: {why}")),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use replica::{Answer, Capabilities, Operation, PartitionId, Request};
 
 use crate::acl::User;
+use crate::command::audit;
 use crate::command::dot::buckets::MAX_PREFIX_BYTES;
 use crate::command::dot::{named, text};
 use crate::command::slot_moves::{self, Edit};
@@ -34,18 +35,18 @@ const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p 
 const MAX_RULES: usize = 256;
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match (arguments.keyword(1).as_str(), arguments.len()) {
-        ("STATUS", 2) => Ok(status(node).into()),
+    let step = match (arguments.keyword(1).as_str(), arguments.len()) {
+        ("STATUS", 2) => return status(node).into(),
+        ("SIZES", 2) => return sizes(node),
         ("DEFAULT", 2) => use_default_slot(session, node),
-        ("SIZES", 2) => Ok(sizes(node)),
         ("GATHER", 4..) if arguments.is(2, "AUTOMATIC") => {
             sets(arguments, 3, node).and_then(|sets| gather(sets, Origin::Automatic, session, node))
         }
         ("GATHER", 3..) => sets(arguments, 2, node).and_then(|sets| gather(sets, Origin::Operator, session, node)),
         ("SPREAD", 3..) => sets(arguments, 2, node).and_then(|sets| spread(sets, session, node)),
         _ => Err(Reply::error(USAGE)),
-    }
-    .unwrap_or_else(Step::Reply)
+    };
+    audit::record_started(step.unwrap_or_else(Step::Reply), arguments, session)
 }
 
 fn sets(arguments: &Arguments<'_>, mut at: usize, node: &Node) -> Result<Vec<KeySet>, Reply> {

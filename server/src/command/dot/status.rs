@@ -14,6 +14,7 @@ use crate::config::zones;
 use crate::node::Node;
 use crate::node::conditions::disk_problems;
 use crate::node::ready::Readiness;
+use crate::node::redundancy::Shortage;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -113,6 +114,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
         ("zones", describe_zones(node, &view)),
         ("ready", Reply::Integer(Readiness::of(node).is_ready.into())),
         ("conflict-keys", number(node.conflict_keys())),
+        ("differing-settings", Reply::array(node.setting_differences().iter().map(ToString::to_string))),
     ])
 }
 
@@ -157,6 +159,7 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
         () if own.bootstrapping > 0 => {
             format!("fair: {} bootstrapping", plural(own.bootstrapping, "one partition is", "partitions are"))
         }
+        () if let Some(shortage) = Shortage::of(&node.view()) => format!("fair: {shortage}"),
         () if behind > 0 => {
             format!("fair: {} catching up on missed writes", plural(behind, "one member is", "members are"))
         }
@@ -238,7 +241,7 @@ fn disk(node: &Node) -> Reply {
     let options = &node.options;
     named([
         ("engine", text(options.engine().name())),
-        ("durability", text(crate::command::admin::settings::durability(node))),
+        ("durability", text(options.durability_name())),
         ("directory", text(crate::command::admin::settings::directory(node))),
         ("free-bytes", node.free_disk_bytes().map_or(Reply::Null, number)),
         ("syncs", number(node.disk.syncs.count())),

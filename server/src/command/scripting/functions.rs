@@ -5,6 +5,7 @@ use std::sync::Arc;
 use replica::ByteString;
 
 use crate::acl::Access;
+use crate::command::audit;
 use crate::command::scripting::registration::{functions_of, is_plain_name};
 use crate::command::scripting::shebang::header;
 use crate::command::scripting::{GROUP, KEYS, call_script};
@@ -93,7 +94,7 @@ fn fcall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     call_script(&Arguments::kept(&list), session, node)
 }
 
-fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+fn function(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.keyword(1);
     let reply = match (sub.as_str(), arguments.len()) {
         ("LOAD", 3) => load(arguments.get(2), false, node),
@@ -111,6 +112,9 @@ fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
         ("LOAD" | "RESTORE", _) => Err(subcommands::wrong_arity(arguments)),
         _ => Err(subcommands::unknown(arguments)),
     };
+    if reply.is_ok() && matches!(sub.as_str(), "LOAD" | "DELETE" | "FLUSH" | "RESTORE") {
+        audit::record(arguments, session);
+    }
     reply.unwrap_or_else(|refused| refused).into()
 }
 

@@ -137,11 +137,11 @@ pub(crate) const FUNCTION: &[Subcommand] = &[
     HELP,
 ];
 pub(crate) const LATENCY: &[Subcommand] = &[
-    sub("DOCTOR", 2, ADMIN, NO_KEYS, "Returns advice on latency as text."),
+    sub("DOCTOR", 2, ADMIN, NO_KEYS, "Explains the recorded delays."),
     sub("HISTOGRAM", -2, ADMIN, NO_KEYS, "Returns the latencies of groups of commands.").takes("[group ..]"),
-    sub("HISTORY", 3, ADMIN, NO_KEYS, "Returns an empty list: no events are recorded.").takes("event"),
-    sub("LATEST", 2, ADMIN, NO_KEYS, "Returns an empty list of events."),
-    sub("RESET", -2, ADMIN, NO_KEYS, "Returns 0: there are no events to clear.").takes("[event ..]"),
+    sub("HISTORY", 3, ADMIN, NO_KEYS, "Returns the latest delays of one cause.").takes("event"),
+    sub("LATEST", 2, ADMIN, NO_KEYS, "Returns the latest and the longest delay of each cause."),
+    sub("RESET", -2, ADMIN, NO_KEYS, "Forgets the delays of these causes, or of all.").takes("[event ..]"),
     HELP,
 ];
 pub(crate) const MEMORY: &[Subcommand] = &[
@@ -232,6 +232,21 @@ pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     sub("GET", 3, ADMIN, NO_KEYS, "Returns the bucket that applies to the key with this name.").takes("name"),
     sub("LIST", 2, ADMIN, NO_KEYS, "Lists the buckets."),
     sub("SET", -4, ADMIN, NO_KEYS, "Sets the options of the keys with a prefix, on all nodes.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED duration | R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms) .."),
+    HELP,
+];
+pub(crate) const DOT_CONFIG: &[Subcommand] = &[
+    sub("GET", -3, ADMIN, NO_KEYS, "Returns this node's settings, each with its source and the cluster's value.")
+        .takes("pattern .."),
+    sub("SET", -4, ADMIN, NO_KEYS, "Sets settings on all nodes, durably.").takes("(setting value) .."),
+    sub("UNSET", -3, ADMIN, NO_KEYS, "Lets each node use its own flags for these settings again.").takes("setting .."),
+    HELP,
+];
+pub(crate) const DOT_ACL: &[Subcommand] = &[
+    sub("DELUSER", -3, ADMIN, NO_KEYS, "Removes users on all nodes, also those of ACL files.").takes("username .."),
+    sub("LIST", 2, ADMIN, NO_KEYS, "Returns this node's users, each with its source and the cluster's rules."),
+    sub("SETUSER", -3, ADMIN, NO_KEYS, "Creates or changes a user on all nodes, durably.").takes("username [rule ..]"),
+    sub("UNSET", -3, ADMIN, NO_KEYS, "Lets each node use its own definition of these users again.")
+        .takes("username .."),
     HELP,
 ];
 pub(crate) const DOT_SLOTS: &[Subcommand] = &[

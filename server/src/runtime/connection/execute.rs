@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use smallvec::SmallVec;
-
 use crate::command::dispatch;
+use crate::command::timing::Timing;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::direct::Effect;
+use crate::request::excerpt::{Excerpt, excerpt};
 use crate::request::flow::Step;
 use crate::request::session::{Pipelining, Session};
 use crate::request::short::Short;
@@ -18,7 +18,8 @@ use crate::resp::{Protocol, Reply, Scan};
 use crate::runtime::connection::batching::Batched;
 use crate::runtime::connection::flush::ReadyReply;
 use crate::runtime::connection::{Connection, Unfinished, access_of};
-use crate::runtime::worker::in_flight::{Ended, InFlight, is_large, slow_log_text};
+use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
+use crate::telemetry::execution::{self, Report, Unmeasured};
 use crate::telemetry::latency::Family;
 
 /// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
@@ -157,9 +158,12 @@ impl Connection {
         // HELLO is answered in the protocol it has chosen.
         let Session { protocol, family, stats_index, .. } = self.session;
         let ended_at = Instant::now();
-        let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(handled.began) };
-        let what = || slow_log_text(&Arguments::new(&self.scanner, &self.input[self.consumed..]));
-        ended.record(what, replies, &self.session.client, &self.node);
+        let took = ended_at.saturating_duration_since(handled.began);
+        let report = execution::take();
+        if report.is_some() || (Timing { took, handled: took }).is_notable(&self.node) {
+            self.record_timing(report, took, ended_at, replies);
+        }
+        Ended { family, stats_index, took }.count(replies, &self.node);
         self.outbox.ended_at.set(Some(ended_at));
         if handled.is_heard {
             let place = self.outbox.append(|out| encode(protocol, out));
@@ -167,6 +171,18 @@ impl Connection {
                 self.held_replies.ready.push(ReadyReply { place, protocol, has_written: handled.effect.has_written });
             }
         }
+    }
+
+    #[cold]
+    fn record_timing(&self, report: Option<Box<Report>>, took: Duration, ended_at: Instant, replies: &[Reply]) {
+        let mut report = *report.unwrap_or_default();
+        let timing = Timing { took, handled: ended_at.saturating_duration_since(self.session.now) };
+        // Only the reply of a collection is encoded without being built.
+        if replies.is_empty() && timing.handled == took {
+            report.unmeasured = Some(Unmeasured::Large);
+        }
+        let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
+        timing.record(report, &excerpt(&arguments), replies, &self.session.client, &self.node);
     }
 
     /// Gives the scanned command a slot, because its reply comes later or waits behind others. It is out of line, to keep the direct
@@ -181,8 +197,11 @@ impl Connection {
             self.protect_later_rounds(&arguments, &step);
         }
         self.note_requests(&step);
-        let opened = self.open_in_flight(at, slow_log_text(&arguments));
-        let in_flight = InFlight { at: began, family, stats_index, is_heard, ..opened };
+        let is_quick = matches!(step, Step::Short(_, Short::Write(..)));
+        let handled = if is_quick { Duration::ZERO } else { at.elapsed() };
+        let opened = self.open_in_flight(at, excerpt(&arguments));
+        let in_flight =
+            InFlight { at: began, family, stats_index, is_heard, handled, report: execution::take(), ..opened };
         if !matches!(step, Step::Short(..))
             && let Some(script) = self.new_script(&arguments)
         {
@@ -190,7 +209,6 @@ impl Connection {
             self.known_scripts.truncate(KNOWN_SCRIPTS);
         }
         // Starting such a write takes about a microsecond, so several share one reading of the clock.
-        let is_quick = matches!(step, Step::Short(_, Short::Write(..)));
         if is_quick && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
             self.outbox.ended_at.set(Some(at));
         }
@@ -229,7 +247,8 @@ impl Connection {
         self.direct.own_copy.note_any_requests();
         self.session.pipelining = Pipelining::default();
         let step = rest(reply, &mut self.session, &self.node);
-        let in_flight = InFlight { is_heard, ..self.open_in_flight(Instant::now(), SmallVec::from_slice(b"EXEC")) };
+        let in_flight =
+            InFlight { is_heard, ..self.open_in_flight(Instant::now(), excerpt(&Arguments::kept(&["EXEC".into()]))) };
         in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
         self.has_executed = true;
@@ -237,7 +256,7 @@ impl Connection {
 
     /// Opens the reply slot of a command.
     #[inline]
-    fn open_in_flight(&self, at: Instant, what: SmallVec<[u8; 48]>) -> InFlight {
+    fn open_in_flight(&self, at: Instant, what: Excerpt) -> InFlight {
         InFlight {
             outbox: Rc::clone(&self.outbox),
             slot: self.outbox.open_slot(),
@@ -252,6 +271,8 @@ impl Connection {
             seen: self.session.seen.clone(),
             is_heard: true,
             publication: None,
+            handled: Duration::ZERO,
+            report: None,
         }
     }
 }

@@ -103,6 +103,7 @@ impl Gather {
                 // No client would read the result.
             } else if scans || next.asks_only(is_clear) {
                 // A single node answers each round at once, so yield: other clients would wait for the last round.
+                in_flight.mark_large();
                 let node = Arc::clone(&self.node);
                 let worker = worker.clone();
                 tokio::task::spawn_local(async move {

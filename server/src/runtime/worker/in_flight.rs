@@ -9,9 +9,9 @@ use smallvec::SmallVec;
 use crate::clients::Client;
 use crate::clients::admission::Turn;
 use crate::command::rounds::{self, Caller};
+use crate::command::timing::Timing;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::request::arguments::Arguments;
 use crate::request::flow::{LARGE_CELLS, Step, Wait};
 use crate::request::session::Publish;
 use crate::request::session_clock::Seen;
@@ -19,6 +19,7 @@ use crate::resp::{Protocol, Reply};
 use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
 use crate::runtime::worker::gather::Gather;
+use crate::telemetry::execution::{self, Report, Unmeasured};
 use crate::telemetry::latency::Family;
 
 /// Returns whether a reply has so many elements that another thread should encode it.
@@ -46,7 +47,7 @@ pub struct InFlight {
     pub family: Family,
     /// Its number in the command statistics.
     pub(crate) stats_index: Option<u16>,
-    /// The command's name and first argument, as far as the slow log shows them.
+    /// As much of the command as the slow log shows.
     pub what: SmallVec<[u8; 48]>,
     /// The client that sent it.
     pub client: Arc<Client>,
@@ -57,11 +58,16 @@ pub struct InFlight {
     /// Its admission, which is released when the command ends.
     pub turn: Turn,
     pub(crate) publication: Option<Publish>,
+    /// The time for which its handler has run.
+    pub(crate) handled: Duration,
+    /// What its steps so far have reported.
+    pub(crate) report: Option<Box<Report>>,
 }
 
 impl InFlight {
     /// Executes a step with what is left of the command's budget. The reply goes to its slot in the outbox.
-    pub(crate) fn run(self, step: Step, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+    pub(crate) fn run(mut self, step: Step, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+        execution::take_into(&mut self.report);
         match step {
             Step::Reply(reply) => self.reply(reply, budget, node, Instant::now()),
             // The short route. It has no place for a session's clock.
@@ -77,6 +83,7 @@ impl InFlight {
                 self.run(finish(Vec::new(), node), budget, node, worker);
             }
             Step::Ask(ref requests, _) if requests.len() > rounds::window(requests) => {
+                self.mark_large();
                 self.run_in_windows(step, budget, Arc::clone(node));
             }
             Step::Ask(requests, finish) => Gather::ask(requests, finish, self, budget, node, worker),
@@ -88,6 +95,7 @@ impl InFlight {
             }
             Step::Wait(future) => self.end_after(future, Arc::clone(node)),
             Step::Compute(work, finish) => {
+                self.mark_large();
                 let node = Arc::clone(node);
                 let worker = worker.clone();
                 tokio::task::spawn_local(async move {
@@ -101,6 +109,11 @@ impl InFlight {
         }
     }
 
+    /// Makes its whole time count as execution.
+    pub(super) fn mark_large(&mut self) {
+        self.report.get_or_insert_default().unmeasured = Some(Unmeasured::Large);
+    }
+
     /// Executes a command with many requests. Later commands on the connection wait for it. It runs to its end even if the
     /// client disconnects.
     fn run_in_windows(mut self, step: Step, budget: Budget, node: Arc<Node>) {
@@ -111,6 +124,7 @@ impl InFlight {
             self.outbox.earlier_replies(slot).await;
             let caller = Caller { seen: self.seen.as_ref(), ..Caller::default() };
             let reply = step.run_to_reply(caller, budget, &node).await;
+            execution::take_into(&mut self.report);
             let reply = published(self.publication.take(), reply, &node);
             self.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
             if self.is_heard { Some(reply) } else { None }
@@ -121,11 +135,13 @@ impl InFlight {
     /// Ends it with a reply, which is checked against the budget.
     #[inline]
     pub(super) fn reply(mut self, reply: Reply, budget: Budget, node: &Arc<Node>, now: Instant) {
+        execution::take_into(&mut self.report);
         if let Some(publish) = self.publication.take() {
             return self.publish_in_turn(publish, reply, budget, Arc::clone(node));
         }
         // An invalidation must follow its reply, so with tracking the reply cannot wait.
         if is_large(&reply) && node.tracking.count() == 0 {
+            self.mark_large();
             tokio::task::spawn_local(self.end_in_background(reply, budget, Arc::clone(node)));
         } else {
             self.end_at(&[budget.finish(reply)], node, now);
@@ -138,12 +154,12 @@ impl InFlight {
         outbox.defer(self.slot, Box::new(move || self.reply(publish(reply, &node), budget, &node, Instant::now())));
     }
 
-    pub(crate) fn end(&self, replies: &[Reply], node: &Node) {
+    pub(crate) fn end(mut self, replies: &[Reply], node: &Node) {
         self.end_at(replies, node, Instant::now());
     }
 
     #[inline]
-    fn end_at(&self, replies: &[Reply], node: &Node, now: Instant) {
+    fn end_at(&mut self, replies: &[Reply], node: &Node, now: Instant) {
         self.record_stats(replies, node, now);
         let is_heard = self.is_heard && !self.client.has_left();
         // The slot is filled even without a reply, because later replies wait behind it.
@@ -151,7 +167,7 @@ impl InFlight {
     }
 
     /// Ends it with a reply that is measured, encoded and freed on another thread.
-    async fn end_in_background(self, reply: Reply, budget: Budget, node: Arc<Node>) {
+    async fn end_in_background(mut self, reply: Reply, budget: Budget, node: Arc<Node>) {
         let protocol = self.protocol;
         let encode = move || encode_within(reply, budget, protocol);
         match tokio::task::spawn_blocking(encode).await {
@@ -181,6 +197,10 @@ impl InFlight {
             let blocked = self.client.mark_blocked();
             let reply = published(self.publication, future.await, &node);
             drop(blocked);
+            if let Some(report) = execution::take() {
+                let timing = Timing { took: report.executed, handled: Duration::ZERO };
+                timing.record(*report, &self.what, &[], &self.client, &node);
+            }
             if let Reply::Error(text) = &reply {
                 node.stats.count_error(text);
             }
@@ -192,10 +212,12 @@ impl InFlight {
 
     /// Notes how long it took, and whether it failed.
     #[inline]
-    fn record_stats(&self, replies: &[Reply], node: &Node, now: Instant) {
-        let took = now.saturating_duration_since(self.at);
-        let ended = Ended { family: self.family, stats_index: self.stats_index, took };
-        ended.record(|| self.what.clone(), replies, &self.client, node);
+    fn record_stats(&mut self, replies: &[Reply], node: &Node, now: Instant) {
+        let timing = Timing { took: now.saturating_duration_since(self.at), handled: self.handled };
+        if self.report.is_some() || timing.is_notable(node) {
+            timing.record(*self.report.take().unwrap_or_default(), &self.what, replies, &self.client, node);
+        }
+        Ended { family: self.family, stats_index: self.stats_index, took: timing.took }.count(replies, node);
         self.outbox.ended_at.set(Some(now));
     }
 }
@@ -227,56 +249,14 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// Returns whether a command that takes this long enters the slow log.
+    /// Counts how long the command took, and whether it failed.
     #[inline]
-    pub(crate) fn is_slow(took: Duration, node: &Node) -> bool {
-        node.config.slow_micros.get() <= took.as_micros() as u64
-    }
-
-    /// Records how long the command took, and whether it failed. `what` gives its text for the slow log.
-    #[inline]
-    pub(crate) fn record(
-        self,
-        what: impl FnOnce() -> SmallVec<[u8; 48]>,
-        replies: &[Reply],
-        client: &Client,
-        node: &Node,
-    ) {
+    pub(crate) fn count(self, replies: &[Reply], node: &Node) {
         let Self { family, stats_index, took } = self;
         node.latencies.note(family, took);
-        if Self::is_slow(took, node) {
-            log_slow_command(&what(), took, client, node);
-        }
         if let [Reply::Error(text)] = replies {
             node.stats.count_error(text);
         }
         node.stats.calls.record(stats_index, took, matches!(replies, [Reply::Error(_)]));
     }
-}
-
-#[cold]
-fn log_slow_command(text: &[u8], took: Duration, client: &Client, node: &Node) {
-    let words: Vec<Vec<u8>> = text.splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-    let max_len = node.config.slowlog_max_len.get() as usize;
-    node.slow_log.note_within(max_len, took, &words, &client.address, client.name());
-}
-
-/// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
-#[inline(never)]
-pub(crate) fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
-    let name = arguments.get(0);
-    let first = arguments.get(1);
-    let mut text = [b' '; 48];
-    let mut len = name.len().min(16);
-    text[..len].copy_from_slice(&name[..len]);
-    let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
-    if arguments.len() > 1 && !is_secret {
-        let shown = &first[..first.len().min(31)];
-        text[len + 1..][..shown.len()].copy_from_slice(shown);
-        len += 1 + shown.len();
-        if shown.len() < first.len() {
-            text[len - 2..len].copy_from_slice(b"..");
-        }
-    }
-    SmallVec::from_buf_and_len(text, len)
 }

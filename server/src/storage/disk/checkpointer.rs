@@ -17,6 +17,7 @@ use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{Logged, MAX_LOG_BYTES};
 use crate::storage::engine::{Edits, EngineError, Sync};
 use crate::storage::space::Space;
+use crate::telemetry::delays::{Cause, Delays};
 
 /// A log of this size is checkpointed once nothing was written for `IDLE_TIME`, which shortens the next start.
 const IDLE_LOG_BYTES: u64 = 4 * 1024 * 1024;
@@ -61,14 +62,19 @@ impl Drop for Checkpointer {
 
 impl Checkpointer {
     /// Starts the thread. Workers begin checkpoints whenever `requests` changes.
-    pub(super) fn start(records: Arc<Logged>, requests: Arc<AtomicU64>, space: Arc<Space>) -> std::io::Result<Self> {
+    pub(super) fn start(
+        records: Arc<Logged>,
+        requests: Arc<AtomicU64>,
+        space: Arc<Space>,
+        delays: Arc<Delays>,
+    ) -> std::io::Result<Self> {
         let (queue, checkpoints) = channel();
         let queued = Arc::<AtomicUsize>::default();
         let thread = {
             let records = Arc::clone(&records);
             let queued = Arc::clone(&queued);
             let builder = std::thread::Builder::new().name("checkpoint".to_owned());
-            builder.spawn(move || store_checkpoints(&records, checkpoints, &queued))?
+            builder.spawn(move || store_checkpoints(&records, checkpoints, &queued, &delays))?
         };
         let now = Instant::now();
         let mut this = Self {
@@ -151,7 +157,7 @@ impl Checkpointer {
 }
 
 /// Runs the checkpoint thread until its queue is closed.
-fn store_checkpoints(records: &Logged, queue: Receiver<QueuedCheckpoint>, queued: &AtomicUsize) {
+fn store_checkpoints(records: &Logged, queue: Receiver<QueuedCheckpoint>, queued: &AtomicUsize, delays: &Delays) {
     for QueuedCheckpoint { checkpoint, pin } in queue {
         let Checkpoint { changes, on_stored } = checkpoint;
         let started_at = Instant::now();
@@ -161,7 +167,9 @@ fn store_checkpoints(records: &Logged, queue: Receiver<QueuedCheckpoint>, queued
         }
         // The memory is freed before the worker is told, which may then collect its next checkpoint.
         drop(changes);
-        records.count_checkpoint(started_at.elapsed());
+        let took = started_at.elapsed();
+        records.count_checkpoint(took);
+        delays.note(Cause::Checkpoint, took);
         queued.fetch_sub(1, Ordering::Relaxed);
         on_stored();
     }

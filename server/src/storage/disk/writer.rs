@@ -16,6 +16,7 @@ use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::{Engine, EngineError, Sync};
 use crate::storage::generation::Generation;
+use crate::telemetry::delays::{Cause, Delays};
 use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
@@ -53,6 +54,7 @@ pub(super) struct Writer {
     /// Whether some of the node's own records are not synced.
     has_unsynced_records: bool,
     pub(super) syncs: Arc<Histogram>,
+    delays: Arc<Delays>,
     pub(super) activity: Arc<Activity>,
 }
 
@@ -61,11 +63,27 @@ impl Writer {
         records: Arc<dyn Engine>,
         checkpointer: Option<Checkpointer>,
         durability: Durability,
+        delays: Arc<Delays>,
         on_progress: OnProgress,
     ) -> Self {
         let unsynced = BTreeMap::new();
         let (syncs, activity) = Default::default();
-        Self { records, checkpointer, durability, on_progress, unsynced, has_unsynced_records: false, syncs, activity }
+        Self {
+            records,
+            checkpointer,
+            durability,
+            on_progress,
+            unsynced,
+            has_unsynced_records: false,
+            syncs,
+            delays,
+            activity,
+        }
+    }
+
+    fn note_sync(&self, took: Duration) {
+        self.syncs.note(took);
+        self.delays.note(Cause::WalSync, took);
     }
 
     pub(super) fn run(mut self, queue: &Receiver<Job>) {
@@ -108,7 +126,7 @@ impl Writer {
                 exit_on_failure(&why);
             }
             if is_synced {
-                self.syncs.note(started_at.elapsed());
+                self.note_sync(started_at.elapsed());
             }
         }
 
@@ -189,7 +207,7 @@ impl Writer {
         if let Err(why) = self.records.sync() {
             exit_on_failure(&why);
         }
-        self.syncs.note(started_at.elapsed());
+        self.note_sync(started_at.elapsed());
         for (worker, seq) in std::mem::take(&mut self.unsynced) {
             (self.on_progress)(worker, Progress::Flushed(seq));
         }
@@ -209,7 +227,7 @@ mod tests {
     use crate::storage::engine::store::EngineStore;
 
     fn writer(records: Arc<dyn Engine>, durability: Durability) -> Writer {
-        Writer::new(records, None, durability, Box::new(|_, _| {}))
+        Writer::new(records, None, durability, Arc::default(), Box::new(|_, _| {}))
     }
 
     /// Beyond the prefix there may be any number of tombstones.

@@ -7,7 +7,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED_KEY, display_key, key_of};
 use crate::error::Error;
 use crate::tools::client::{
-    Argv, Client, MAX_ATTEMPTS, RETRY_DELAY, argv, bytes, is_transient_error, items, named, number,
+    Argv, Client, MAX_ATTEMPTS, RETRY_DELAY, argv, bytes, field, is_transient_error, items, named, number,
 };
 
 /// The policy for keys that already exist on the target.
@@ -23,6 +23,8 @@ pub(in crate::tools) struct ServerSink {
     client: Client,
     on_existing: OnExisting,
     queued: Vec<Argv>,
+    /// The commands that remove keys whose queued commands cannot be resent. They must have succeeded before those are sent.
+    removals: Vec<Argv>,
     bytes: usize,
     /// Keys to overwrite. Each is deleted only once its first replacement command is at hand, in case the source fails.
     to_replace: HashSet<Vec<u8>>,
@@ -40,6 +42,7 @@ impl ServerSink {
             client,
             on_existing,
             queued: Vec::new(),
+            removals: Vec::new(),
             bytes: 0,
             to_replace: HashSet::new(),
             overwritten: 0,
@@ -68,21 +71,63 @@ impl ServerSink {
         Ok(items(&all).iter().any(|bucket| named(bucket, "prefix").map(bytes) == Some(prefix)))
     }
 
-    fn queue(&mut self, command: Argv) -> Result<(), Error> {
+    /// Returns whether the cluster defines a user, or has removed it.
+    fn knows_user(&mut self, name: &[u8]) -> Result<bool, Error> {
+        let all = self.client.call_line("DOT.ACL LIST")?;
+        let user = items(&all).iter().find(|user| named(user, "user").map(bytes) == Some(name));
+        Ok(user.is_some_and(|user| field(user, "source") == "cluster" || !field(user, "cluster-rules").is_empty()))
+    }
+
+    /// Sends the queued commands if there are enough, before a command on this key is queued.
+    fn make_room(&mut self, key: &[u8]) -> Result<(), Error> {
         // Send the commands of one key together if they fit, as a partial key would look complete.
-        let is_same_key =
-            self.queued.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
+        let is_same_key = self.queued.last().is_some_and(|last| key_of(last) == key) && self.bytes < 8 * SEND_BYTES;
         if (self.bytes >= SEND_BYTES || self.queued.len() >= 512) && !is_same_key {
             self.send()?;
         }
+        Ok(())
+    }
+
+    fn queue(&mut self, command: Argv) -> Result<(), Error> {
+        self.make_room(key_of(&command))?;
         self.bytes += command.iter().map(Vec::len).sum::<usize>();
         self.queued.push(command);
         Ok(())
     }
 
+    /// Queues what must precede the first command that replaces a key. Returns whether that command is still needed.
+    fn begin_replacement(&mut self, command: &Argv) -> Result<bool, Error> {
+        let key = key_of(command);
+        let exists = argv([&b"EXISTS"[..], key]);
+        let removal = argv([&b"DEL"[..], key]);
+        match command[0].as_slice() {
+            // The key has disappeared from the source, so there is nothing to expire.
+            b"PEXPIREAT" => return self.queue(exists).map(|()| false),
+            // SET replaces a key of any type.
+            b"SET" => self.queue(exists)?,
+            // If the DEL fails transiently, the later commands on the key are retried with it.
+            b"HSET" | b"SADD" | b"ZADD" => {
+                self.queue(exists)?;
+                self.queue(removal)?;
+            }
+            _ => {
+                // The removals go first, so they would overtake an earlier copy of this key.
+                if self.queued.iter().any(|queued| key_of(queued) == key) {
+                    self.send()?;
+                }
+                // The key is removed only together with the commands that refill it.
+                self.make_room(key)?;
+                self.removals.extend([exists, removal]);
+            }
+        }
+        Ok(true)
+    }
+
     pub(in crate::tools) fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
+        let removals = std::mem::take(&mut self.removals);
         let commands = std::mem::take(&mut self.queued);
+        self.execute(&removals)?;
         self.execute(&commands)
     }
 
@@ -211,21 +256,8 @@ impl Sink for ServerSink {
     }
 
     fn put(&mut self, command: Argv) -> Result<(), Error> {
-        if self.to_replace.remove(key_of(&command)) {
-            let removal = argv([&b"DEL"[..], key_of(&command)]);
-            self.queue(argv([&b"EXISTS"[..], key_of(&command)]))?;
-            match command[0].as_slice() {
-                // The key has disappeared from the source, so there is nothing to expire.
-                b"PEXPIREAT" => return Ok(()),
-                // SET replaces a key of any type.
-                b"SET" => {}
-                // If the DEL fails transiently, the later commands on the key are retried with it.
-                b"HSET" | b"SADD" | b"ZADD" => self.put(removal)?,
-                _ => {
-                    self.send()?;
-                    self.execute(&[removal])?;
-                }
-            }
+        if self.to_replace.remove(key_of(&command)) && !self.begin_replacement(&command)? {
+            return Ok(());
         }
         split_command(command).into_iter().try_for_each(|part| self.queue(part))
     }
@@ -233,10 +265,17 @@ impl Sink for ServerSink {
     fn put_keyless(&mut self, mut command: Argv) -> Result<(), Error> {
         self.send()?;
         if self.on_existing != OnExisting::Replace {
+            let name = command.get(2).map_or(&[][..], Vec::as_slice);
+            let exists = match command[0].as_slice() {
+                b"DOT.ACL" => self.knows_user(name)?,
+                b"DOT.BUCKET" => self.has_bucket(name)?,
+                _ => false,
+            };
+            if exists {
+                return Ok(());
+            }
             if command[0] == b"FUNCTION" {
                 command.retain(|word| word != b"REPLACE");
-            } else if command[0] == b"DOT.BUCKET" && self.has_bucket(command.get(2).map_or(&[], Vec::as_slice))? {
-                return Ok(());
             }
         }
         match self.client.call(&command) {

@@ -1,4 +1,4 @@
-//! Checks that all members have the same users. Each has its own, and a client behind one address may reach any.
+//! Checks that all members have the same users. Each may have its own, and a client behind one address may reach any.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,9 +43,8 @@ pub(super) fn check(reports: &[NodeReport], findings: &mut Findings) {
             None => continue,
         };
         are_equal = false;
-        findings.warn(format!(
-            "the user {name:?} {difference}: give every node the same ACL file, or repeat ACL SETUSER on each"
-        ));
+        findings
+            .warn(format!("the user {name:?} {difference}: use DOT.ACL SETUSER, or give every node the same ACL file"));
     }
     if are_equal {
         findings.ok("every reachable member has the same users");

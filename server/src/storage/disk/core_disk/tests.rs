@@ -35,6 +35,7 @@ fn start(records: &Arc<Logged>, worker: usize, incarnation: Incarnation) -> (Cor
         log: None,
         space: crate::storage::space::Space::unlimited(),
         syncs: Arc::default(),
+        delays: Arc::default(),
     };
     let mut disk = disk.for_core(worker, Arc::new(|| {}));
     disk.store.prefix_removals = PrefixRemovals::All;
