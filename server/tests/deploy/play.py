@@ -172,6 +172,13 @@ if KIND == "compose":
     nodes[0].listed = nodes[0].address
     count("a node's own name had its previous address when it started")
 
+if KIND == "kubernetes":
+    for node in (nodes[0], nodes[2]):
+        node.stop("kill")
+        shutil.rmtree(SCRATCH / node.name)
+        node.start()
+        count(f"{node.name} lost its volume, and took its old place")
+
 for node in nodes:
     node.stop()
 for node in nodes[:2]:
@@ -181,3 +188,17 @@ time.sleep(3)
 nodes[2].start()
 until(nodes[0].check, "two nodes lost their volumes while the third was down")
 until(lambda: nodes[0].call("GET", "n") == str(len(counted)), "they joined the third, and founded no second cluster")
+
+if KIND == "kubernetes":
+    count("both took their old places")
+    for node in nodes:
+        node.stop()
+    del nodes[1:]
+    shutil.rmtree(SCRATCH / nodes[0].name)
+    nodes[0].start()
+    until(nodes[0].check, "a set of one pod founds its cluster")
+    assert nodes[0].call("INCR", "n") == 1
+    nodes[0].stop()
+    nodes[0].start()
+    until(nodes[0].check, "a set of one pod starts again")
+    assert nodes[0].call("INCR", "n") == 2

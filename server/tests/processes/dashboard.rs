@@ -51,7 +51,7 @@ fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
         Process::serve(&data.path().join("b"), &["--name", "b", "--zone", "east \"1\"", "--join", &a.peer_address()]);
     let mut client = a.client();
     client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
-    assert_eq!(client.run("SET k v"), "OK");
+    assert_eq!(client.run_all("SET k v; CONFIG SET timeout 900"), "OK; OK");
     assert!(client.run("INCR k").starts_with("ERR "));
     assert_eq!(client.info("errorstat_ERR"), "count=1");
     client.until("DOT.ENTROPY", |shown| shown.contains("node\nb"));
