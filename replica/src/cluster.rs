@@ -448,6 +448,15 @@ mod tests {
     }
 
     #[test]
+    fn own_stall_is_no_silence_of_a_peer_before_the_next_tick_either() {
+        let mut clusters = pair();
+        exchange_gossip(&mut clusters, 0, 0, |_, _| true);
+        exchange_gossip(&mut clusters, 1, 0, |_, _| true);
+        clusters[0].publish(10 * SILENCE_MS, &mut Vec::new());
+        assert_eq!(alive(&clusters[0]), 2);
+    }
+
+    #[test]
     fn first_heartbeat_from_a_peer_is_answered_immediately() {
         let [mut cluster, _] = pair();
         let mut out = Vec::new();

@@ -162,11 +162,10 @@ impl Acl {
         let mut layers = self.layers();
         let mut definition = layers.definition(name).unwrap_or_default();
         definition.apply_all(rules)?;
-        if layers.own.len() >= MAX_USERS && !layers.own.contains_key(name) {
+        if self.user(name).is_none() && self.users.read().unwrap_or_else(PoisonError::into_inner).len() >= MAX_USERS {
             return Err(format!("too many users: the limit is {MAX_USERS}"));
         }
-        layers.own.insert(name.to_owned(), definition);
-        layers.changed_here.insert(name.to_owned());
+        layers.overrides.insert(name.to_owned(), Some(definition));
         self.publish(&layers, name);
         Ok(self.user(name).expect("it has a definition"))
     }
@@ -177,12 +176,10 @@ impl Acl {
         if name == DEFAULT || layers.definition(name).is_none() {
             return false;
         }
-        layers.own.remove(name);
-        // Only a user of the cluster would come back without the mark.
-        if layers.cluster.contains_key(name) {
-            layers.changed_here.insert(name.to_owned());
+        if layers.own.contains_key(name) || layers.cluster.contains_key(name) {
+            layers.overrides.insert(name.to_owned(), None);
         } else {
-            layers.changed_here.remove(name);
+            layers.overrides.remove(name);
         }
         self.publish(&layers, name)
     }
@@ -194,7 +191,7 @@ impl Acl {
         let mut names = layers.names();
         names.extend(loaded.keys().cloned());
         layers.own = loaded;
-        layers.changed_here.clear();
+        layers.overrides.clear();
         names.into_iter().filter(|name| self.publish(&layers, name)).collect()
     }
 
@@ -210,7 +207,7 @@ impl Acl {
         let (created_at, mut definition) = match known {
             Some(Entry::Defined { created_at, definition }) => (created_at, definition),
             Some(Entry::Removed) => (now, Definition::default()),
-            Some(Entry::Unset) | None => (now, self.layers().own.get(name).cloned().unwrap_or_default()),
+            Some(Entry::Unset) | None => (now, self.layers().definition(name).unwrap_or_default()),
         };
         definition.apply_all(rules)?;
         if name == DEFAULT && definition.is_open() && !self.layers().own[DEFAULT].is_open() {
@@ -245,7 +242,7 @@ impl Acl {
     pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         let loaded = file::read(path)?;
-        let is_protected = !self.layers().own[DEFAULT].is_open();
+        let is_protected = !self.layers().users_of_file()[DEFAULT].is_open();
         if !may_open && is_protected && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             return Err("the file would let clients in without a password: use ACL LOAD if that is intended".to_owned());
         }
@@ -272,12 +269,14 @@ impl Acl {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         // The lock of the layers is not held meanwhile, because the network thread takes it.
         let _guard = self.save_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = self.layers().own.clone();
-        let users: Vec<Arc<User>> = own.into_iter().map(|(name, it)| Arc::new(User::new(&name, it))).collect();
+        let saved = self.layers().users_of_file();
+        let users: Vec<Arc<User>> = saved.iter().map(|(name, it)| Arc::new(User::new(name, it.clone()))).collect();
         file::write(path, &users).map_err(|why| {
             tracing::error!("cannot save the users to {}: {why}", path.display());
             "There was an error trying to save the ACLs. Please check the server logs for more information".to_owned()
-        })
+        })?;
+        self.layers().own = saved;
+        Ok(())
     }
 }
 

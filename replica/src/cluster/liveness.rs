@@ -70,7 +70,9 @@ impl Cluster {
             Opinion::Alive => LINK_SILENCE_MS,
             Opinion::Doubtful | Opinion::Down => SILENCE_MS,
         };
-        now_ms.saturating_sub(link.last_seen_ms) < timeout_ms * self.local_health.timeout_percent() / 100
+        // After a stall, a message from one peer can be handled before the tick that credits all others with that time.
+        let silence_ms = now_ms.saturating_sub(link.last_seen_ms + self.local_health.current_stall_ms(now_ms));
+        silence_ms < timeout_ms * self.local_health.timeout_percent() / 100
     }
 
     /// Sends heartbeats and checks timeouts. Call it every [`HEARTBEAT_MS`](crate::HEARTBEAT_MS).

@@ -25,10 +25,9 @@ impl Health {
 
     /// Records a tick, and returns the length of the stall before it.
     pub(crate) fn tick(&mut self, now_ms: u64) -> u64 {
-        let due_ms = self.last_tick_ms.map_or(now_ms, |at_ms| at_ms + HEARTBEAT_MS);
+        let late_ms = self.current_stall_ms(now_ms);
         self.last_tick_ms = Some(now_ms);
-        let late_ms = now_ms.saturating_sub(due_ms);
-        if late_ms >= STALL_MS {
+        if late_ms > 0 {
             let missed = late_ms / HEARTBEAT_MS;
             self.timeout_scale_percent =
                 (self.timeout_scale_percent + missed * SCALE_STEP_PERCENT).min(MAX_STRETCH_PERCENT);
@@ -38,10 +37,15 @@ impl Health {
         0
     }
 
+    /// Returns the length of a stall that no tick has recorded yet, or 0.
+    pub(crate) fn current_stall_ms(&self, now_ms: u64) -> u64 {
+        let late_ms = self.last_tick_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms + HEARTBEAT_MS));
+        if late_ms >= STALL_MS { late_ms } else { 0 }
+    }
+
     /// Returns whether this node has stalled recently, so that peers may have missed its heartbeats.
     pub(crate) fn has_stalled(&self, now_ms: u64) -> bool {
-        self.timeout_scale_percent > 100
-            || self.last_tick_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + STALL_MS)
+        self.timeout_scale_percent > 100 || self.current_stall_ms(now_ms) > 0
     }
 
     /// The current scale of timeouts, in percent.

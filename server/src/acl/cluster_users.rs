@@ -13,7 +13,7 @@ use crate::acl::user::Definition;
 /// The name in the cluster metadata. If that overflows in a merge, it keeps the names that sort first.
 pub(crate) const NAME: &[u8] = b"acl";
 
-/// What the cluster says of a user.
+/// The cluster's entry for a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     /// `created_at` tells this user from an earlier one of its name.
@@ -46,7 +46,7 @@ impl Entry {
         postcard::to_allocvec(&stored).expect("a vector has room")
     }
 
-    /// What this release cannot read gives no rights.
+    /// An entry that this release cannot read gives no rights.
     fn decode(bytes: &[u8]) -> Self {
         match postcard::from_bytes(bytes) {
             Ok(StoredEntry::Defined { created_at, rules }) => {

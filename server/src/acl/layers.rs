@@ -10,7 +10,7 @@ use crate::acl::DEFAULT;
 use crate::acl::cluster_users::Entry;
 use crate::acl::user::Definition;
 
-/// Where the definition of a user, or its removal, comes from.
+/// The source of the definition of a user, or of its removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Command,
@@ -21,10 +21,10 @@ pub(crate) enum Source {
 
 #[derive(Default)]
 pub(super) struct Layers {
-    /// The users of the file, as changed by this node's commands. `ACL SAVE` writes these.
+    /// The users of the file and the flags.
     pub(super) own: BTreeMap<String, Definition>,
-    /// The names that this node's commands have changed.
-    pub(super) changed_here: BTreeSet<String>,
+    /// The users that this node's commands have set, or removed.
+    pub(super) overrides: BTreeMap<String, Option<Definition>>,
     /// The users that the cluster defines or has removed.
     pub(super) cluster: BTreeMap<String, Entry>,
     /// The revisions of the cluster's entries that have been applied.
@@ -33,7 +33,7 @@ pub(super) struct Layers {
 
 impl Layers {
     pub(super) fn source(&self, name: &str) -> Source {
-        if self.changed_here.contains(name) {
+        if self.overrides.contains_key(name) {
             Source::Command
         } else if self.cluster.contains_key(name) {
             Source::Cluster
@@ -44,8 +44,11 @@ impl Layers {
 
     /// Returns the definition that is in force.
     pub(super) fn definition(&self, name: &str) -> Option<Definition> {
+        if let Some(definition) = self.overrides.get(name) {
+            return definition.clone();
+        }
         let own = self.own.get(name);
-        if self.source(name) != Source::Cluster {
+        if !self.cluster.contains_key(name) {
             return own.cloned();
         }
         let Some(Entry::Defined { definition, .. }) = self.cluster.get(name) else { return None };
@@ -61,7 +64,7 @@ impl Layers {
     /// Takes the cluster's new entry for a user. Returns whether it is for another user of that name than before: this node may
     /// have missed the removal between the two.
     pub(super) fn set_cluster_entry(&mut self, name: &str, entry: Entry) -> bool {
-        self.changed_here.remove(name);
+        self.overrides.remove(name);
         let created_at = |entry: Option<&Entry>| match entry {
             Some(Entry::Defined { created_at, .. }) => Some(*created_at),
             _ => None,
@@ -79,7 +82,19 @@ impl Layers {
         is_other_user
     }
 
+    /// Returns the users for `ACL SAVE`. A change of one of the cluster's is left out, so that the file cannot revive that.
+    pub(super) fn users_of_file(&self) -> BTreeMap<String, Definition> {
+        let mut users = self.own.clone();
+        for (name, definition) in self.overrides.iter().filter(|(name, _)| !self.cluster.contains_key(*name)) {
+            match definition {
+                Some(definition) => users.insert(name.clone(), definition.clone()),
+                None => users.remove(name),
+            };
+        }
+        users
+    }
+
     pub(super) fn names(&self) -> BTreeSet<String> {
-        self.own.keys().chain(self.cluster.keys()).cloned().collect()
+        self.own.keys().chain(self.overrides.keys()).chain(self.cluster.keys()).cloned().collect()
     }
 }

@@ -24,7 +24,8 @@ const PREFIX: &str = "setting:";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct ClusterValue {
     set_at_micros: u64,
-    text: String,
+    /// `None` after `DOT.CONFIG UNSET`.
+    text: Option<String>,
 }
 
 #[derive(Default)]
@@ -56,7 +57,7 @@ fn latest_value<'d>(siblings: impl Iterator<Item = &'d [u8]>) -> Option<ClusterV
 
 /// Returns the value that `DOT.CONFIG SET` has given a setting.
 pub(crate) fn cluster_value(decisions: &Decisions, setting: &str) -> Option<String> {
-    Some(latest_value(decisions.of(&metadata_name(setting)))?.text)
+    latest_value(decisions.of(&metadata_name(setting)))?.text
 }
 
 fn cluster_values(decisions: &Decisions) -> BTreeMap<String, ClusterValue> {
@@ -98,8 +99,8 @@ impl Node {
         let set_at_micros = self.clock.now().as_micros() as u64;
         let mut entries = Vec::new();
         for (setting, text) in values {
-            let value = text.clone().map(|text| ClusterValue { set_at_micros, text });
-            entries.push((metadata_name(setting), value.and_then(|value| postcard::to_allocvec(&value).ok())));
+            let value = ClusterValue { set_at_micros, text: text.clone() };
+            entries.push((metadata_name(setting), postcard::to_allocvec(&value).ok()));
             if setting == NOTIFY {
                 // `CONFIG SET` of this setting is for all nodes too, and must end in the same way.
                 entries.push((notify::CHOSEN.to_vec(), None));
@@ -116,14 +117,13 @@ impl Node {
         if before == current {
             return;
         }
-        let names: BTreeSet<&String> = before.keys().chain(current.keys()).collect();
-        for name in names.into_iter().filter(|name| before.get(*name) != current.get(*name)) {
-            let text = current.get(name).map(|value| &value.text).or(layers.at_start.get(name.as_str()));
+        for (name, value) in current.iter().filter(|(name, value)| before.get(*name) != Some(value)) {
+            let text = value.text.as_ref().or(layers.at_start.get(name.as_str()));
             // A later release may have other settings.
             let Some(change) = text.and_then(|text| Change::of(name, text, self)) else { continue };
             match change {
                 Ok(change) => {
-                    if current.contains_key(name) {
+                    if value.text.is_some() {
                         tracing::info!("the cluster sets {name} to {:?}", change.describe().1);
                     }
                     change.apply(self);
@@ -145,7 +145,8 @@ impl Node {
         if layers.set_here.contains(name) {
             return "CONFIG SET".to_owned();
         }
-        if layers.cluster.get(name).is_some_and(|value| matches!(Change::of(name, &value.text, self), Some(Ok(_)))) {
+        let of_cluster = layers.cluster.get(name).and_then(|value| value.text.as_ref());
+        if of_cluster.is_some_and(|text| matches!(Change::of(name, text, self), Some(Ok(_)))) {
             return "cluster".to_owned();
         }
         let given = self.options.in_force.iter().find(|setting| setting.name == name);
@@ -162,18 +163,22 @@ mod tests {
 
     #[test]
     fn later_of_two_concurrent_values_wins_and_a_write_that_has_seen_both_replaces_them() {
-        let set = |decisions: &mut Decisions, node: u128, set_at_micros, text: &str| {
+        let set = |decisions: &mut Decisions, node: u128, set_at_micros, text: Option<&str>| {
             let actor = Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(1) };
-            let value = postcard::to_allocvec(&ClusterValue { set_at_micros, text: text.to_owned() }).unwrap();
+            let value = postcard::to_allocvec(&ClusterValue { set_at_micros, text: text.map(str::to_owned) }).unwrap();
             decisions.decide(actor, &metadata_name("timeout"), Some(&value)).unwrap();
         };
         let (mut one, mut other) = (Decisions::default(), Decisions::default());
-        set(&mut one, 1, 300, "1");
-        set(&mut other, 2, 200, "2");
+        set(&mut one, 1, 300, Some("1"));
+        set(&mut other, 2, 200, Some("2"));
         other.merge(&one);
         assert_eq!(cluster_value(&other, "timeout").as_deref(), Some("1"));
-        set(&mut other, 2, 100, "3");
+        set(&mut other, 2, 100, Some("3"));
         one.merge(&other);
         assert_eq!(cluster_value(&one, "timeout").as_deref(), Some("3"), "its node's clock is behind");
+        set(&mut one, 1, 400, Some("4"));
+        set(&mut other, 2, 500, None);
+        one.merge(&other);
+        assert_eq!(cluster_value(&one, "timeout"), None);
     }
 }

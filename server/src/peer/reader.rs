@@ -208,6 +208,10 @@ impl Loan {
     /// Reads on the calling thread until the loan ends. If it returns earlier, the next check ends the loan.
     pub(crate) async fn read(self) {
         let Self { reader, mut ended } = self;
+        // A busy worker finds loans that have ended. Their watches would keep the current one from registering.
+        if ended.try_recv() == Err(oneshot::error::TryRecvError::Closed) {
+            return;
+        }
         let Ok(watched) = reader.socket.watch() else { return };
         loop {
             let is_open = tokio::select! {

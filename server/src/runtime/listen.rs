@@ -333,6 +333,7 @@ async fn receive_frames(stream: impl AsyncRead + Unpin, link: Link, node: Arc<No
             Received::Other(frame) if permit.is_some() => {
                 // Its gossip makes it a member.
                 node.prepare_for_joiner(hello.capabilities).await;
+                reader::return_to(network_thread).await;
                 handle_frame(node, from, frame)?;
             }
             Received::Other(frame) => handle_frame(node, from, frame)?,

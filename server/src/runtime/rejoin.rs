@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use replica::{NodeId, View};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -18,8 +19,7 @@ use crate::peer::lane::Lane;
 use crate::runtime::dial::dial;
 use crate::runtime::discover::resolve;
 
-/// The file with the address and the seeds under which the node last was a member. The member list cannot tell, because a start
-/// that is refused has already stored its own address there.
+/// The file with the [`LastStart`].
 const SEEDS_FILE: &str = "seeds";
 /// The start waits this long for an address that may be unused by now.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 const REMEDY: &str = "to open a copy as a cluster of its own, add --fork-cluster NAME, or use --alone in place of --join; to join \
     another cluster, start with an empty directory; to rejoin the old one, name one of its members";
 
-/// What answers at an address.
+/// The kind of node that answers at an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occupant {
     /// A member of this cluster, and the address that it advertises.
@@ -50,37 +50,77 @@ pub(crate) async fn occupant(address: SocketAddr, node: &Node) -> Occupant {
     }
 }
 
+/// The last start that was not refused. The member list cannot tell, because a refused start has stored its own address there too.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct LastStart {
+    address: SocketAddr,
+    seeds: String,
+    /// The members that the node has not dialled, because they may be the originals of a copy.
+    avoided: Vec<SocketAddr>,
+}
+
 /// Fails if the seeds lead away from the node's cluster.
 pub(crate) async fn check_seeds(node: &Node) -> Result<(), Error> {
     let view = node.view();
-    let address = node.peer_address().to_string();
     let seeds = node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(",");
+    let mut start = LastStart { address: node.peer_address(), seeds, avoided: Vec::new() };
     let path = node.options.data.join(SEEDS_FILE);
     // The directory of an earlier release has no such file.
-    let remembered = std::fs::read_to_string(&path).unwrap_or_default();
-    // At its old address, the old cluster would call it anyway.
-    let is_all_new =
-        remembered.split_once(' ').is_some_and(|(was_at, had_seeds)| was_at != address && had_seeds != seeds);
+    let last: Option<LastStart> = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
 
-    let is_rejoining = !seeds.is_empty() && view.members.current().count() > 1 && node.options.fork_cluster.is_none();
-    if is_rejoining && !is_confirmed(node, &view).await? && is_all_new {
-        return avoid_old_members(node, &view, &seeds).await;
+    if node.options.join.is_some() && view.members.current().count() > 1 && node.options.fork_cluster.is_none() {
+        start.avoided = addresses_to_avoid(node, &view, &start, last.as_ref()).await?;
     }
-    let current = format!("{address} {seeds}");
-    if !node.options.is_in_memory() && remembered != current {
+    if !start.avoided.is_empty() {
+        tracing::warn!(
+            "this node has got a new address and new seeds, so it may be a copy: it does not dial the members at {:?} unless they call it, or --join names them",
+            start.avoided
+        );
+        node.peers.avoid(start.avoided.clone());
+    }
+    if !node.options.is_in_memory() && last.as_ref() != Some(&start) {
         // The disk may be full. The next start then checks against the earlier seeds.
-        let _ = files::replace_durably(&path, current.as_bytes());
+        let _ = files::replace_durably(&path, &serde_json::to_vec(&start).unwrap_or_default());
     }
     Ok(())
 }
 
-/// Returns whether a seed is a member of this cluster. Fails if none is, and one is of another cluster or a copy of a member.
-async fn is_confirmed(node: &Node, view: &View) -> Result<bool, Error> {
+async fn addresses_to_avoid(
+    node: &Node,
+    view: &View,
+    start: &LastStart,
+    last: Option<&LastStart>,
+) -> Result<Vec<SocketAddr>, Error> {
     let resolved = join_all(node.options.seeds().map(resolve)).await.into_iter().flatten().flatten();
-    let addresses: Vec<SocketAddr> = resolved.filter(|address| *address != node.peer_address()).collect();
-    if view.members.nodes.values().any(|member| addresses.contains(&member.peer_address)) {
-        return Ok(true);
+    let seeds: Vec<SocketAddr> = resolved.filter(|address| *address != start.address).collect();
+    let others = view.members.current().filter(|(other, _)| **other != node.id);
+    let mut members: Vec<SocketAddr> = others.map(|(_, member)| member.peer_address).collect();
+
+    let names_a_member = view.members.nodes.values().any(|member| seeds.contains(&member.peer_address));
+    let leads_to_a_member = names_a_member || has_moved_member(&seeds, node, view).await?;
+    let Some(last) = last else { return Ok(Vec::new()) };
+    if !names_a_member && last.seeds != start.seeds {
+        if last.address != start.address {
+            // A member at a new address may be another copy. If it is not, it tells the others to call this node.
+            if !leads_to_a_member {
+                check_old_members_are_gone(&members, &start.seeds, node, view).await?;
+            }
+            return Ok(members);
+        }
+        if !leads_to_a_member {
+            let cluster = view.members.cluster;
+            tracing::warn!(
+                "none of the new seeds is a member: this node rejoins cluster {cluster}, which calls it at its old address; {REMEDY}"
+            );
+        }
     }
+    members.retain(|address| last.avoided.contains(address) && !seeds.contains(address));
+    Ok(members)
+}
+
+/// Returns whether a member of this cluster answers at one of these addresses. Fails if none does, and one has another cluster or
+/// a copy of a running member.
+async fn has_moved_member(addresses: &[SocketAddr], node: &Node, view: &View) -> Result<bool, Error> {
     let mut objection = None;
     let verdicts = join_all(addresses.iter().map(|address| check_seed(*address, node, view))).await;
     for verdict in verdicts {
@@ -111,19 +151,18 @@ async fn check_seed(address: SocketAddr, node: &Node, view: &View) -> Result<boo
     Ok(true)
 }
 
-/// Handles a node with a new address and new seeds, none of which is a member. It may be a copy, or the first of a cluster that moves.
-async fn avoid_old_members(node: &Node, view: &View, seeds: &str) -> Result<(), Error> {
-    let others = view.members.current().filter(|(other, _)| **other != node.id);
-    let addresses: Vec<SocketAddr> = others.map(|(_, member)| member.peer_address).collect();
-    let occupants = join_all(addresses.iter().map(|address| occupant(*address, node))).await;
-    if let Some(at) = occupants.iter().position(|it| matches!(it, Occupant::Member(..) | Occupant::Objector)) {
-        return Err(refusal(&format!("none of {seeds} is in that cluster, which runs at {}", addresses[at]), view));
+/// Without a member among its seeds, a node is either a copy, or the first of a cluster that moves as a whole.
+async fn check_old_members_are_gone(
+    members: &[SocketAddr],
+    seeds: &str,
+    node: &Node,
+    view: &View,
+) -> Result<(), Error> {
+    let occupants = join_all(members.iter().map(|address| occupant(*address, node))).await;
+    match occupants.iter().position(|it| matches!(it, Occupant::Member(..) | Occupant::Objector)) {
+        Some(at) => Err(refusal(&format!("none of {seeds} is in that cluster, which runs at {}", members[at]), view)),
+        None => Ok(()),
     }
-    tracing::warn!(
-        "this node has a new address, and its new seeds do not answer: it waits for those, and does not dial the members that it remembers"
-    );
-    node.peers.avoid(addresses);
-    Ok(())
 }
 
 fn refusal(why: &str, view: &View) -> Error {

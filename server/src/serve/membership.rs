@@ -91,7 +91,11 @@ pub(super) fn restore(
         members = members.map(|stored| stored.alone(node, ClusterId(Some(Uuid::new_v4()))));
     }
     if let Some(name) = &options.fork_cluster {
-        members = members.map(|stored| forked(stored, node, name));
+        // An empty node would join whatever its seeds lead to.
+        let why =
+            format!("{} is no copy of a member of a cluster; for a single node, use --alone", options.data.display());
+        let stored = members.filter(|stored| !knows_no_peer(Some(stored)));
+        members = Some(forked(stored.ok_or(Error::Setting("--fork-cluster".to_owned(), why))?, node, name));
     }
     if let Some(node_file) = opened.node_file.as_ref().filter(|_| members != opened.members) {
         // Written before the records: at the next start, the newer of the two lists wins.

@@ -10,7 +10,7 @@ use crate::os::clock::wall;
 /// The samples that each cause keeps, as in Redis.
 const MAX_SAMPLES: usize = 160;
 
-/// What has taken the time.
+/// The cause of a delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     Checkpoint,

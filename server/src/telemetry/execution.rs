@@ -1,4 +1,4 @@
-//! What the execution of a command has left to tell: its duration apart from any wait, and the flushes inside it.
+//! The report of the execution of a command: its duration apart from any wait, and the flushes inside it.
 //!
 //! The code that learns this is far from the code that knows the client. So it leaves a report with its thread, and whatever
 //! ends or continues the command takes that before the thread turns to another. A coordinator sends its report behind the reply.

@@ -175,6 +175,15 @@ fn check_member(member: &Member, findings: &mut Findings) -> Option<NodeReport> 
             }
             Some(report)
         }
+        Err(Error::Answer { why, .. })
+            if why.starts_with("WRONGPASS") || why.starts_with("NOAUTH") || why.starts_with("ERR AUTH") =>
+        {
+            findings.fail(format!(
+                "{name} runs at {address}, but has another password or lacks this user: use DOT.ACL SETUSER, or give all \
+                 nodes the same --requirepass and ACL file"
+            ));
+            None
+        }
         Err(why) => {
             let cause = std::error::Error::source(&why).map(|cause| format!(" ({cause})")).unwrap_or_default();
             // A non-TLS reply to the handshake means that the node is up but advertises its plain port.

@@ -37,7 +37,10 @@ fn own_commands_win_over_the_cluster_and_that_over_the_file() {
     assert!(may_log_in(&node, "shop", "secret"));
     assert_eq!([source_of(&node, "shop"), source_of(&node, "old")], ["cluster"; 2]);
 
-    assert_eq!(node.client().run("DOT.ACL UNSET shop old"), "2");
+    node.client().run_all("DOT.ACL SETUSER brief on >secret; ACL SETUSER brief +ping; ACL SAVE");
+    assert_eq!(node.client().run("DOT.ACL UNSET shop old brief"), "3");
+    node.client().run("ACL LOAD");
+    assert!(!may_log_in(&node, "brief", "secret"));
     assert!(may_log_in(&node, "shop", "file") && may_log_in(&node, "old", "file"));
     assert_eq!(source_of(&node, "shop"), file.to_str().unwrap());
 }

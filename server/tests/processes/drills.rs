@@ -49,19 +49,43 @@ fn copy_with_other_seeds_does_not_start_while_its_old_cluster_answers() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn copy_that_started_while_its_old_cluster_was_down_stays_away_from_it() {
+fn copies_that_started_while_their_old_cluster_was_down_stay_away_from_it() {
     let (mut cluster, data) = (production(), tempfile::tempdir().unwrap());
-    let copy = copy_of(&mut cluster, 2, data.path());
-    cluster.stop(0);
+    let folders = [0, 1, 2].map(|at| copy_of(&mut cluster, at, data.path()));
+    let addresses = [(); 2].map(|()| free_address());
+    let seeds = addresses.join(",");
+    let start = |at: usize| {
+        Process::serve(&folders[at], &["--peer-listen", &addresses[at], "--join", &seeds, "--ready-alone", "1"])
+    };
+    let mut copies = [0, 1].map(start);
+    assert_eq!(copies[1].client().run("FLUSHALL"), "OK");
+    cluster.resume(2);
+    for at in [0, 1] {
+        copies[at].kill();
+        copies[at] = start(at);
+    }
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert_eq!(cluster.nodes[2].client().info("alive"), "c");
+    drop(copies);
+    assert_unharmed(cluster, &[0, 1]);
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn member_with_a_new_address_rejoins_all_through_a_seed_that_has_moved() {
+    let mut cluster = production();
     cluster.stop(1);
-    let copy = Process::serve(&copy, &["--join", &free_address()]);
-    assert_eq!(copy.client().run("FLUSHALL"), "OK");
-    cluster.resume(0);
-    cluster.resume(1);
-    std::thread::sleep(std::time::Duration::from_secs(3));
-    assert_eq!(copy.client().info("alive"), "c");
-    drop(copy);
-    assert_unharmed(cluster, &[2]);
+    cluster.stop(2);
+    let b = Process::serve(&cluster.data_of(1), &[]);
+    let c = Process::serve(&cluster.data_of(2), &["--join", &b.peer_address()]);
+    until_synced(&[&cluster.nodes[0], &b, &c]);
+}
+
+#[test]
+fn fork_of_an_empty_directory_is_refused() {
+    let (data, member) = (tempfile::tempdir().unwrap(), in_memory(&[]));
+    let refused = Process::try_serve(data.path(), &["--fork-cluster", "drill", "--join", &member.peer_address()]);
+    assert!(refused.err().expect("it is refused").contains("is no copy of a member"));
 }
 
 #[test]

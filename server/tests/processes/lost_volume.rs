@@ -63,6 +63,19 @@ fn flag_replaces_a_dead_namesake_but_not_one_that_is_frozen_or_cut_off() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
+fn flag_does_not_replace_a_namesake_that_it_has_seen_alive() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, _b, c] = three_nodes(data.path());
+    let _new = empty_node(data.path(), "c", &a, &["--replace-same-name"]);
+    a.until_four_nodes_are_balanced();
+    std::thread::sleep(Duration::from_secs(2));
+    drop(c);
+    std::thread::sleep(Duration::from_secs(9));
+    assert_eq!(a.client().info("members"), "4");
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn too_few_copies_are_not_good_health_until_a_node_joins() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes_with(data.path(), &["--http", "127.0.0.1:0"]);

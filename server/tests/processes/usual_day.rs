@@ -121,6 +121,7 @@ fn deploy_connect_change_a_setting_add_a_user_replace_a_node_and_restore() {
     let (backup, restore) = step("**[Back up, and restore]").split_once('\n').unwrap();
     let mut shop = client_of(&nodes[2], "shop PASSWORD");
     stdout_of(&machines.run(backup));
+    assert!(shop.run("FLUSHALL").starts_with("NOPERM"));
     assert_eq!(shop.run("DEL cart:1"), "1");
     stdout_of(&machines.run(restore));
     assert_eq!(shop.run("GET cart:1"), "milk");

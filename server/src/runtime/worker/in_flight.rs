@@ -60,7 +60,7 @@ pub struct InFlight {
     pub(crate) publication: Option<Publish>,
     /// The time for which its handler has run.
     pub(crate) handled: Duration,
-    /// What its steps so far have reported.
+    /// The report of its steps so far.
     pub(crate) report: Option<Box<Report>>,
 }
 

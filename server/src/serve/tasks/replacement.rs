@@ -23,21 +23,22 @@ pub(super) async fn run(task: Task) {
     }
     let mut ticks = every(CHECK_INTERVAL);
     let mut passed_checks = 0;
-    while node.is_yet_to_join() || has_namesake(node) {
-        ticks.tick().await;
+    // A namesake that has been seen alive has not lost its volume, and may later be down for a restart.
+    while node.is_yet_to_join() || has_unreachable_namesake(node) {
         task.start_round();
         passed_checks = if has_dead_namesake(node).await { passed_checks + 1 } else { 0 };
         if passed_checks >= CHECKS {
             replace_namesake(node);
         }
         task.finish_round(None);
+        ticks.tick().await;
     }
 }
 
-fn has_namesake(node: &Node) -> bool {
+fn has_unreachable_namesake(node: &Node) -> bool {
     let view = node.view();
     let name = &view.members.nodes[&node.id].name;
-    view.members.current().any(|(other, member)| *other != node.id && member.name == *name)
+    view.members.current().any(|(other, member)| !view.alive.contains(other) && member.name == *name)
 }
 
 async fn has_dead_namesake(node: &Node) -> bool {
