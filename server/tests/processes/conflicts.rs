@@ -103,6 +103,8 @@ fn conflicts_of_devices_are_counted_apart_and_resolved_in_one_command() {
     device.set_online(false);
     until(|| document.status() == client::Status::Offline);
     document.edit(|all| all.set(json!({"a": 1, "b": 1, "c": 1}))).unwrap();
+    // The picks below rely on the order of the siblings, which a tie of their times would leave to the actors.
+    std::thread::sleep(Duration::from_millis(5));
     run_all(&mut client, r#"JSON.SET doc $ {"a":2,"b":2,"c":2}"#);
     device.set_online(true);
     document.wait_synced(TIMEOUT).unwrap();

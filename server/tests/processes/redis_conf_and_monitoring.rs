@@ -25,7 +25,8 @@ fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
         "OK; OK; OK"
     );
     node.until_logged("activedefrag");
-    assert_eq!((node.log().matches("hz").count(), node.log().matches("activedefrag").count()), (1, 1));
+    let times_named = |setting| node.log().matches(&format!("no effect in Dotted: {setting}")).count();
+    assert_eq!(["hz", "activedefrag"].map(times_named), [1, 1]);
     assert!(client.run("CONFIG SET appendfsync always").contains("appendfsync cannot be honoured"));
     let mut unix = Client::over(UnixStream::connect(socket).expect("it listens"));
     unix.send(b"GET k\r\n");

@@ -151,7 +151,7 @@ fn check_serving(node: &Process, document: &client::Document) {
 }
 
 #[test]
-#[ignore = "long: restarts nodes or waits for timeouts"]
+#[ignore = "needs redis-cli"]
 fn either_of_two_servers_dies_or_restarts_alone_and_everything_goes_on() {
     let machines = Machines::new(2, 2);
     let keys = machines.folder.path().join("keys");
@@ -160,6 +160,9 @@ fn either_of_two_servers_dies_or_restarts_alone_and_everything_goes_on() {
     let token =
         stdout_of(&machines.run(&format!("dotted token --sync-keys {} --write count --user ann", keys.display())));
     let mut nodes = machines.start_all(&command);
+    let sloppy = block("Run on two servers", "console").lines().next().unwrap().trim_start_matches("$ ");
+    assert_eq!(stdout_of(&machines.run(sloppy)), "OK\n");
+    client_of(&nodes[1], "SECRET").until("DOT.BUCKET GET count", |bucket| bucket.to_lowercase().contains("sloppy"));
     let urls = machines.addresses.iter().map(|address| format!("ws://{address}:8001/sync"));
     let token = token.trim().to_owned();
     let options = Options::new(urls).token(move || Ok(token.clone()));
