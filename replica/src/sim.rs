@@ -45,11 +45,13 @@ mod layouts;
 mod network;
 mod nodes;
 mod oracle;
+mod other_partitions;
 mod rng;
 mod scene;
 mod sickness;
 #[cfg(test)]
 mod single_node;
+mod trace;
 mod upgrade;
 
 pub use checks::Session;
@@ -63,7 +65,6 @@ pub use scene::Scene;
 pub use sickness::{Served, Sickness, Visit, run_with_sick_node};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -76,6 +77,7 @@ use crate::sim::disk::Disk;
 use crate::sim::faults::ActiveFaults;
 use crate::sim::network::{Link, Network, Packet};
 use crate::sim::scene::ScenarioState;
+use crate::sim::trace::Trace;
 use crate::{
     Actor, Answer, BatchSeq, Brief, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core,
     DEFAULT_REPLICAS, Decisions, Dot, Durability, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member,
@@ -178,11 +180,11 @@ pub struct Outcome {
     pub jobs: u64,
     /// The number of injected faults of each kind.
     pub faults: BTreeMap<Fault, u64>,
-    /// A hash of everything that happened, in order.
+    /// A hash of all events, messages, batches and answers, in order.
     pub trace: u64,
 }
 
-/// The partition everything happens in: with four nodes, one that the joining node comes to own.
+/// The partition of the clients: with four nodes, one that the joining node comes to own.
 const PARTITION: u16 = 3;
 /// More events than any run writes. A clock grows by this much at once only when gaps are filled.
 const MANY_EVENTS: u64 = 1 << 20;
@@ -234,13 +236,16 @@ enum SimEvent {
     Ping(Boot),
     Sicken,
     Recover,
+    /// The time for a request to one of the [other partitions](other_partitions).
+    OtherClient,
+    OtherRequest(usize, RequestId, Box<Request>),
 }
 
 impl SimEvent {
     /// The node that handles this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
-            Self::Arrive((_, node), _) | Self::Request(node, ..) => Some(*node),
+            Self::Arrive((_, node), _) | Self::Request(node, ..) | Self::OtherRequest(node, ..) => Some(*node),
             Self::Tick(boot)
             | Self::Due(boot)
             | Self::Ping(boot)
@@ -331,6 +336,11 @@ pub trait Clients {
     fn feeds(&self) -> Vec<Vec<u8>> {
         Vec::new()
     }
+
+    /// Returns the number of further partitions on each node. The simulator sends its own requests to those.
+    fn other_partitions(&self) -> u8 {
+        0
+    }
 }
 
 struct World<'c> {
@@ -372,7 +382,7 @@ struct World<'c> {
     violation: Option<String>,
     outcome: Outcome,
     coverage: Coverage,
-    trace_hasher: DefaultHasher,
+    trace: Trace,
 }
 
 /// Runs the simulation for one seed.
@@ -388,7 +398,7 @@ pub fn run_with_coverage(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> (
     let mut world = World::new(seed, plan.clone(), clients, None);
     world.run_events();
     let violation = world.violation.take().or_else(|| world.final_violation());
-    (Outcome { violation, trace: world.trace_hasher.finish(), ..world.outcome }, world.coverage)
+    (Outcome { violation, trace: world.trace.finish(), ..world.outcome }, world.coverage)
 }
 
 fn partition() -> PartitionId {
@@ -426,7 +436,7 @@ impl<'c> World<'c> {
             violation: None,
             outcome: Outcome::default(),
             coverage: Coverage::default(),
-            trace_hasher: DefaultHasher::new(),
+            trace: Trace::default(),
             plan,
         };
         let members = (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
@@ -437,6 +447,9 @@ impl<'c> World<'c> {
         if world.sick.is_none() {
             world.schedule(300, SimEvent::Client);
             world.schedule(500, SimEvent::Fault);
+        }
+        if world.clients.other_partitions() > 0 {
+            world.schedule(300, SimEvent::OtherClient);
         }
         world.schedule(world.plan.troubled_ms, SimEvent::Heal);
         if world.plan.layouts {
@@ -530,7 +543,7 @@ impl<'c> World<'c> {
                 break;
             }
             self.now_ms = time;
-            (time, std::mem::discriminant(&event)).hash(&mut self.trace_hasher);
+            self.trace.add_event(time, &event);
             self.dispatch(event);
         }
     }
@@ -606,6 +619,8 @@ impl<'c> World<'c> {
             SimEvent::Restart(node) => self.start(node),
             SimEvent::Discover(boot) => self.discover(boot),
             SimEvent::Client => self.send_request(),
+            SimEvent::OtherClient => self.send_other_request(),
+            SimEvent::OtherRequest(node, id, request) => self.core_event(node, Event::Client(id, *request)),
             SimEvent::Fault => self.inject_fault(),
             SimEvent::ClearFaults(node) => self.nodes[node].clear_faults(),
             SimEvent::Scene(step) => self.run_scenario(step),

@@ -13,6 +13,10 @@
 
 mod control;
 mod procedures;
+#[doc(hidden)]
+pub mod shoppers;
+#[doc(hidden)]
+pub mod traces;
 pub mod traffic;
 mod workload;
 

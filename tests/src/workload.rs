@@ -36,6 +36,7 @@ pub(crate) enum Mix {
 #[derive(Debug, Default)]
 pub(crate) struct Workload {
     mix: Mix,
+    other_partitions: u8,
     past_reads: Vec<PastRead>,
     value_count: u64,
     sessions: [Session; SESSIONS],
@@ -123,6 +124,10 @@ impl Clients for Workload {
         }
     }
 
+    fn other_partitions(&self) -> u8 {
+        self.other_partitions
+    }
+
     fn takes_brief(&self, id: RequestId) -> bool {
         id.0.is_multiple_of(2) && !self.calls.contains(&id)
     }
@@ -154,6 +159,10 @@ fn expiry(dice: &mut Dice) -> ByteString {
 }
 
 impl Workload {
+    pub(crate) fn with_other_partitions(self, other_partitions: u8) -> Self {
+        Self { other_partitions, ..self }
+    }
+
     pub(crate) fn new(mix: Mix) -> Self {
         Self { mix, ..Self::default() }
     }

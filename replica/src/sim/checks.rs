@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 use crate::model::feed::RETRACTIONS;
 use crate::sim::{Oracle, World, partition};
-use crate::{CellId, CellState, Change, Contents, Context, Dot, Entry};
+use crate::{CellId, CellState, Change, Contents, Context, Dot, Entry, PartitionId};
 
 /// A cell at one owner at the end of a run, and its expected entries.
 struct FinalCell<'a> {
@@ -49,7 +49,7 @@ impl World<'_> {
             Ok(owners) => owners.into_iter().map(|n| self.contents(n)).collect(),
             Err(why) => return Some(why),
         };
-        if let Some(violation) = self.oracle.judge(&contents) {
+        if let Some(violation) = self.oracle.judge(&contents).or_else(|| self.check_other_partitions()) {
             return Some(violation);
         }
         // Clients see only their own keys.
@@ -60,8 +60,12 @@ impl World<'_> {
     }
 
     pub(super) fn contents(&self, n: usize) -> Contents {
+        self.contents_of(n, partition())
+    }
+
+    pub(super) fn contents_of(&self, n: usize, partition: PartitionId) -> Contents {
         let node = &self.nodes[n];
-        let contents = node.process.as_ref().map(|(core, _)| core.contents(partition(), &node.disk.store));
+        let contents = node.process.as_ref().map(|(core, _)| core.contents(partition, &node.disk.store));
         contents.and_then(Result::ok).unwrap_or_default()
     }
 }

@@ -204,7 +204,14 @@ impl World<'_> {
 
     /// Returns whether other nodes have on disk everything that this node has.
     fn is_replicated(&self, n: usize) -> bool {
-        self.durable_union(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_dots(n))
+        self.partitions().all(|partition| {
+            let stored_at = |n: usize| self.partition_in(n, partition, self.nodes[n].disk.durable()).stored_dots();
+            let mut elsewhere = Context::new();
+            for other in (0..self.nodes.len()).filter(|other| *other != n && !self.is_twin(*other)) {
+                elsewhere.union(&stored_at(other));
+            }
+            elsewhere.has_all_of(&stored_at(n))
+        })
     }
 
     /// The union of the events on these nodes' disks.
@@ -246,12 +253,12 @@ impl World<'_> {
 
     /// The events on a node's disk: those that it has applied, and those of its held deltas.
     pub(super) fn durable_dots(&self, n: usize) -> Context {
-        self.partition_in(n, self.nodes[n].disk.durable()).stored_dots()
+        self.partition_in(n, partition(), self.nodes[n].disk.durable()).stored_dots()
     }
 
-    pub(super) fn partition_in(&self, n: usize, records: &MemoryStore) -> Partition {
+    pub(super) fn partition_in(&self, n: usize, partition: crate::PartitionId, records: &MemoryStore) -> Partition {
         let actor = Actor { node: self.nodes[n].id, incarnation: Incarnation(0) };
-        Partition::load(partition(), actor, Settings::default().limits(), records).expect("the simulated disk reads")
+        Partition::load(partition, actor, Settings::default().limits(), records).expect("the simulated disk reads")
     }
 
     /// Loses a record at one owner while all owners agree, and starts a scrub. A read or write before the scrub would

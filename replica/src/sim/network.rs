@@ -2,13 +2,12 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::Hash as _;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::sim::{Fault, Sabotage, SimEvent, World, address};
-use crate::{Context, Event, Gossip, Message, NodeId, Place};
+use crate::sim::{Fault, Sabotage, SimEvent, World, address, partition};
+use crate::{Change, Context, Event, Gossip, Message, NodeId, Place};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Packet {
@@ -29,6 +28,11 @@ pub(super) fn unbundled(from: NodeId, message: &Message) -> Cow<'_, [Message]> {
         Message::Bundle(bundle) => bundle.to_messages(from).into(),
         message => std::slice::from_ref(message).into(),
     }
+}
+
+/// Returns the changes of a message that the oracle follows: those in the clients' partition.
+pub(super) fn checked_changes(message: &Message) -> &[Change] {
+    if message.partition() == partition() { message.changes() } else { &[] }
 }
 
 /// The longest frame between two nodes.
@@ -142,6 +146,7 @@ impl World<'_> {
             Message::Bundle(bundle) => {
                 bundle.to_messages(self.nodes[from].id).iter_mut().for_each(|message| self.intercept(from, message));
             }
+            _ if message.partition() != partition() => {}
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
@@ -176,12 +181,13 @@ impl World<'_> {
         if packet.is_bulk() {
             self.last_progress_ms = self.now_ms;
         }
-        (from, to).hash(&mut self.trace_hasher);
         let sender = self.nodes[from].id;
         // Every message is encoded and decoded.
         let arrived = match packet {
-            Packet::Gossip(gossip) => self.over_the_wire(&gossip).map(Packet::Gossip),
-            Packet::Core(message) => self.over_the_wire(&*message).map(|message| Packet::Core(Box::new(message))),
+            Packet::Gossip(gossip) => self.over_the_wire((from, to), &gossip).map(Packet::Gossip),
+            Packet::Core(message) => {
+                self.over_the_wire((from, to), &*message).map(|message| Packet::Core(Box::new(message)))
+            }
         };
         match arrived {
             Ok(Packet::Gossip(gossip)) => self.on_cluster(to, |it, now, out| it.receive(sender, gossip, now, out)),
@@ -194,13 +200,13 @@ impl World<'_> {
     }
 
     /// Encodes and decodes a packet; checks the frame size limit.
-    fn over_the_wire<T: Serialize + DeserializeOwned>(&mut self, packet: &T) -> Result<T, postcard::Error> {
+    fn over_the_wire<T: Serialize + DeserializeOwned>(&mut self, link: Link, packet: &T) -> Result<T, postcard::Error> {
         let bytes = postcard::to_extend(packet, Vec::new())?;
         let limit = if self.plan.limits { FRAME_BYTES / 1_024 } else { FRAME_BYTES };
         if bytes.len() > limit {
             self.violation = Some(format!("a message of {} bytes is over the limit of {limit}", bytes.len()));
         }
-        bytes.hash(&mut self.trace_hasher);
+        self.trace.add_delivery(link, &bytes);
         postcard::from_bytes(&bytes)
     }
 }

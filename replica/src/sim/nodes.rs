@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::sim::copies::RECONNECT_MS;
 use crate::sim::disk::Checkpoint;
-use crate::sim::network::{Packet, unbundled};
+use crate::sim::network::{Packet, checked_changes, unbundled};
 use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
 use crate::wal::Changes;
 use crate::{
@@ -41,8 +41,9 @@ impl World<'_> {
         }
         node.boot_id += 1;
         let settings = self.settings(n);
+        let partitions = self.partitions();
         let node = &mut self.nodes[n];
-        let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.store);
+        let core = Core::new(node.actor(), settings, partitions, &node.disk.store);
         let mut core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
         core.set_feeds(&self.clients.feeds());
         // Runs of four requests share a connection.
@@ -169,7 +170,7 @@ impl World<'_> {
         self.arriving_dots = Context::new();
         if let Event::Peer(from, message) = &event {
             for message in unbundled(*from, message).iter() {
-                self.arriving_dots.extend(message.changes().iter().map(|change| change.dot));
+                self.arriving_dots.extend(checked_changes(message).iter().map(|change| change.dot));
             }
         }
         self.core_turn(n, [event]);
@@ -244,7 +245,7 @@ impl World<'_> {
         if new_dots.len() > MANY_EVENTS {
             let mut stored = self.durable_union(|other| other != n);
             // The event's batch is not written yet, so this has the held deltas that it has applied.
-            stored.union(&self.partition_in(n, &self.nodes[n].disk.written()).stored_dots());
+            stored.union(&self.partition_in(n, partition(), &self.nodes[n].disk.written()).stored_dots());
             stored.union(&self.arriving_dots);
             stored.union(&deferred_before);
             let own = Context::everything_of(&self.nodes[n].actor());
@@ -258,13 +259,14 @@ impl World<'_> {
             self.write(n, seq, batch);
         }
         for action in &actions {
+            self.trace.add_action(n, action);
             if let Action::Send(to, message) = action {
                 self.nodes[n].used_links.insert(*to);
                 self.coverage.count_sent(self.nodes[n].id, message);
                 // A read of this turn can show a write whose bundle leaves only after the answer.
                 for message in unbundled(self.nodes[n].id, message).iter() {
-                    self.causal_order.on_write(message.changes(), &before);
-                    message.changes().iter().for_each(|change| self.oracle.minted(change));
+                    self.causal_order.on_write(checked_changes(message), &before);
+                    checked_changes(message).iter().for_each(|change| self.oracle.minted(change));
                 }
             }
         }
@@ -272,6 +274,7 @@ impl World<'_> {
             self.perform(n, action);
         }
         for (id, brief) in briefs {
+            self.trace.add_brief(id, &brief);
             self.on_brief(id, &brief);
         }
         for (round, clock) in confirmed {
@@ -312,7 +315,7 @@ impl World<'_> {
                 *until_ms = (self.now_ms + timeout_ms + TICK_MS).max(*until_ms);
                 true
             }
-            Event::Peer(_, Message::FetchedState(_, _, state, _)) => {
+            Event::Peer(_, Message::FetchedState(_, of, state, _)) if *of == partition() => {
                 let live = state.cells.iter().flat_map(|(_, cell)| cell.live.dots().copied());
                 self.nodes[n].fetched_dots.extend(live);
                 false
@@ -345,6 +348,7 @@ impl World<'_> {
 
     /// Appends a batch to a node's log, and schedules its sync.
     fn write(&mut self, n: usize, seq: BatchSeq, batch: Vec<u8>) {
+        self.trace.add_batch(n, seq, &batch);
         self.coverage.count_logged(&batch);
         self.nodes[n].disk.write(seq, batch);
         if self.durability == Durability::Applied {

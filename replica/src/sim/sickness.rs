@@ -63,6 +63,8 @@ pub struct Served {
     pub sick_ms: Range<u64>,
     /// All requests, in their order.
     pub visits: Vec<Visit>,
+    /// See [`Outcome::trace`](crate::sim::Outcome::trace).
+    pub trace: u64,
 }
 
 pub(super) struct SickNode {
@@ -104,7 +106,7 @@ pub fn run_with_sick_node(seed: u64, plan: &Plan, sickness: Sickness, clients: &
             visits.push(Visit { is_at_sick_node: sick.node == Some(node), ..visit });
         }
     }
-    Served { violation, sick_ms, visits }
+    Served { violation, sick_ms, visits, trace: world.trace.finish() }
 }
 
 impl World<'_> {

@@ -219,3 +219,13 @@ mod exhaustive {
         assert!(noticed_ms.iter().all(|ms| ms.is_some_and(|ms| ms < 6_000)), "{noticed_ms:?}");
     }
 }
+
+#[test]
+#[ignore = "long: every configuration, twice"]
+fn every_configuration_is_safe_with_several_partitions_and_replays_its_trace() {
+    for seed in seeds::range(3) {
+        let first = simulator::traces::run_all(seed);
+        assert_eq!(first.iter().find(|run| run.violation.is_some()), None, "seed {seed}");
+        assert_eq!(first, simulator::traces::run_all(seed), "seed {seed}");
+    }
+}

@@ -1,13 +1,10 @@
 //! One node is sick. The clients of the others are served in time, and its old requests do no harm.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use replica::sim::{Clients, Dice, Plan, Served, Sickness, Visit, run_with_sick_node};
-use replica::{
-    Answer, CellId, Contents, Failure, Keys, Locality, Operation, Part, PartitionId, Procedures, QuorumKind, Read,
-    Request, RequestId, Write,
-};
+use replica::sim::{Served, Sickness, Visit};
+use replica::{Answer, Operation, Write};
+use simulator::shoppers::{Shoppers, Workload};
 
 /// A request that is sent this close to the start of a silence can be lost in it. An idle link takes longest to notice.
 const FIRST_MOMENTS_MS: u64 = 550;
@@ -15,108 +12,6 @@ const FIRST_MOMENTS_MS: u64 = 550;
 const RETRY_MS: u64 = 800;
 /// The longest wait for the failure detector and a new coordinator.
 const TAKEOVER_MS: u64 = 4_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Workload {
-    Plain,
-    Calls,
-    Terms,
-    Zones,
-}
-
-/// Its call takes the next number of a sequence.
-impl Procedures for Workload {
-    fn call(&self, _: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
-        let written = keys.write(b"sequence", &Write::Increment(CellId::value(), 1))?;
-        Ok(format!("{:?}", written.number).into_bytes())
-    }
-
-    fn needs_term(&self, _: &[u8]) -> bool {
-        *self == Workload::Terms
-    }
-}
-
-/// Sets each key, then overwrites or deletes it once, and reads it.
-struct Shoppers {
-    workload: Workload,
-    set_once: Vec<Vec<u8>>,
-    /// The keys whose second write is acknowledged, with their values.
-    settled: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    /// The keys that had other values.
-    faults: BTreeMap<Vec<u8>, String>,
-}
-
-fn values(cell: &replica::CellState) -> impl Iterator<Item = Vec<u8>> {
-    crdt::reading::siblings(&cell.live).into_iter().map(|sibling| sibling.value.to_vec())
-}
-
-impl Shoppers {
-    fn expect(&mut self, key: &[u8], found: &[Vec<u8>]) {
-        // Another zone's second write may not have seen the first.
-        if self.workload != Workload::Zones && self.settled[key] != found {
-            self.faults
-                .insert(key.to_vec(), format!("{} has {found:?}, not {:?}", key.escape_ascii(), self.settled[key]));
-        }
-    }
-}
-
-impl Clients for Shoppers {
-    fn next(&mut self, id: RequestId, dice: &mut Dice, partition: PartitionId) -> Request {
-        let write = |key: Vec<u8>, write| Request::new(partition, key, Operation::Write(write));
-        let new_key = id.0.to_string().into_bytes();
-        let mut request = match dice.below(10) {
-            0..=1 if matches!(self.workload, Workload::Calls | Workload::Terms) => {
-                let mut call = write(b"sequence".to_vec(), Write::Call("next".into()));
-                call.quorum.kind =
-                    if self.workload == Workload::Terms { QuorumKind::Strict } else { QuorumKind::Sloppy };
-                call
-            }
-            0..=4 if let Some(key) = self.set_once.pop() => {
-                write(key, if dice.below(2) == 0 { Write::RemoveKey } else { Write::Set(b"new".to_vec()) })
-            }
-            5..=6 if let Some(key) = self.settled.keys().nth(dice.below(self.settled.len().max(1))) => {
-                Request::new(partition, key.clone(), Operation::Read(Read::All))
-            }
-            7 => write(new_key, Write::RemoveKey),
-            _ => write(new_key, Write::Set(b"old".to_vec())),
-        };
-        if self.workload == Workload::Zones {
-            request.quorum.locality = Locality::Zone;
-        }
-        request
-    }
-
-    fn answered(&mut self, _: RequestId, _: &mut Dice, request: &Request, answer: &Answer) {
-        // A node that is cut off answers without the other owners, as one side of a netsplit.
-        match (&request.operation, answer) {
-            (Operation::Write(write), Answer::Written(written)) if written.receipt.nodes(Part::Owner).count() > 1 => {
-                match write {
-                    Write::Set(value) if value == b"old" => self.set_once.push(request.key.clone()),
-                    Write::Set(value) => drop(self.settled.insert(request.key.clone(), vec![value.clone()])),
-                    Write::RemoveKey => drop(self.settled.insert(request.key.clone(), Vec::new())),
-                    _ => {}
-                }
-            }
-            (_, Answer::Found(found)) if found.receipt.nodes(Part::Owner).count() > 1 => {
-                self.expect(&request.key, &found.cells.iter().flat_map(|(_, cell)| values(cell)).collect::<Vec<_>>());
-            }
-            _ => {}
-        }
-    }
-
-    fn judge(&mut self, owners: &[Contents]) -> Option<String> {
-        for key in self.settled.clone().into_keys() {
-            let cell = owners[0].cells.get(&(key.clone(), CellId::value()));
-            self.expect(&key, &cell.into_iter().flat_map(values).collect::<Vec<_>>());
-        }
-        let note = owners[0].cells.keys().find(|(_, cell)| *cell != CellId::value());
-        note.map(|note| format!("a cancellation is left: {note:?}"))
-    }
-
-    fn procedures(&self) -> Arc<dyn Procedures> {
-        Arc::new(self.workload)
-    }
-}
 
 fn check(served: &Served, sickness: Sickness, workload: Workload) -> Result<(), String> {
     served.violation.clone().map_or(Ok(()), Err)?;
@@ -180,18 +75,9 @@ fn assert_served(sicknesses: &[Sickness]) {
     let mut faults = Vec::new();
     for seed in seeds::range(40) {
         for &sickness in sicknesses {
-            for workload in [Workload::Plain, Workload::Calls, Workload::Terms, Workload::Zones] {
-                let zones = if workload == Workload::Zones { 2 } else { 1 };
-                let plan = Plan {
-                    nodes: 3 + seed as usize % 3,
-                    zones,
-                    troubled_ms: 11_000,
-                    calm_ms: 5_000,
-                    ..Plan::default()
-                };
-                let mut shoppers =
-                    Shoppers { workload, set_once: Vec::new(), settled: BTreeMap::new(), faults: BTreeMap::new() };
-                let served = run_with_sick_node(seed, &plan, sickness, &mut shoppers);
+            for workload in Workload::ALL {
+                let mut shoppers = Shoppers::new(workload, 0);
+                let served = shoppers.run(seed, sickness);
                 assert!(served.violation.is_some() || served.visits.len() > 50);
                 if let Err(why) = check(&served, sickness, workload).and(check_values(&served, sickness, shoppers)) {
                     served.visits.iter().for_each(|visit| println!("{sickness:?} {workload:?} {}", describe(visit)));

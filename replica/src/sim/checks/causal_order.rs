@@ -44,7 +44,9 @@ impl World<'_> {
         let mut stored = Context::new();
         for n in (0..self.nodes.len()).filter(|n| counts(self, *n) && !self.is_twin(*n)) {
             let running = self.nodes[n].process.as_ref().and_then(|(core, _)| core.kept_dots(partition()));
-            stored.union(&running.unwrap_or_else(|| self.partition_in(n, self.nodes[n].disk.durable()).kept_dots()));
+            stored.union(
+                &running.unwrap_or_else(|| self.partition_in(n, partition(), self.nodes[n].disk.durable()).kept_dots()),
+            );
         }
         let minted: Context = self.causal_order.pasts.keys().copied().collect();
         self.causal_order.lost_dots.union(&minted.minus(&stored.minus(&self.oracle.filled_gaps)));
