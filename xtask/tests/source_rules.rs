@@ -69,6 +69,20 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "replica/src/core",
+        &[
+            "messages rounds shell view",
+            "receive",
+            "coordinate",
+            "anti_entropy",
+            "upkeep",
+            "ownership",
+            "replicate",
+            "local",
+            "interface",
+        ],
+    ),
+    (
         "replica/src/partition",
         &[
             "map state",
@@ -221,6 +235,23 @@ fn layer_check_detects_every_form_of_upward_import() {
         ["use crate::low::A;", "use super::top;", "// crate::top", "pub use crate::top::Thing;"].map(found),
         [0; 4]
     );
+}
+
+/// A method of `Core` could call any part without an import. The parts' handles borrow only lower parts, so they cannot.
+#[test]
+fn no_part_of_the_core_names_the_core() {
+    let dispatch = ["messages", "rounds", "shell", "view"];
+    // A job's continuation is given the core, from which it takes the part that has started the job.
+    let continuations = Path::new("replica/src/core/local/jobs.rs");
+    for (path, text) in files("replica/src/core", "rs") {
+        let part = path.with_extension("").iter().nth(3).expect("a module").to_owned();
+        if dispatch.iter().any(|name| part == *name) || path == continuations {
+            continue;
+        }
+        let code = code(&text).replace("Extent::Core", "");
+        let mut words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+        assert!(words.all(|word| word != "Core"), "{} names Core", path.display());
+    }
 }
 
 /// Rustdoc and editors show the first sentence of a comment alone, so it has to name what it describes.

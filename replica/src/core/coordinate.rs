@@ -11,16 +11,19 @@
 
 mod busy;
 mod catch_up;
+mod events;
 mod explain;
 mod fast;
 mod handover;
 mod hedge;
 mod long;
+mod origin;
 mod pending;
 mod pipeline;
 mod read;
 mod retry;
 mod route;
+mod stale;
 mod terms;
 mod unflushed;
 mod whole_partition;
@@ -29,33 +32,107 @@ mod write;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::coordinate::pipeline::Unstarted;
-use crate::core::coordinate::read::MergedRead;
+use crate::core::anti_entropy::AntiEntropyState;
+use crate::core::coordinate::fast::Queue;
+use crate::core::coordinate::handover::Handovers;
+use crate::core::coordinate::hedge::Hedges;
+use crate::core::coordinate::pipeline::{Pipelines, Unstarted};
+use crate::core::coordinate::read::{Confirmations, MergedRead, WriteBack};
+use crate::core::coordinate::retry::{Attempts, SentWrites};
+use crate::core::coordinate::route::OldRoute;
+use crate::core::coordinate::terms::Terms;
 use crate::core::coordinate::unflushed::UnflushedAnswer;
-use crate::core::read_budget::Reservation;
-use crate::core::{Core, Durability, Origin, TurnState};
+use crate::core::local::Local;
+use crate::core::local::turn_state::TurnState;
+use crate::core::ownership::Ownership;
+use crate::core::replicate::Replication;
+use crate::core::{Durability, RequestId, Reservation};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::{Replicas, View};
+use crate::message::Ticket;
 use crate::operation::{Exposure, Failure, Operation, OwnerReport, Request, Written};
-use crate::partition::Partition;
 use crate::quorum::{AckLevel, Locality, Nodes, Part, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
+use crate::record;
+use crate::store::Store;
 
 pub use fast::Brief;
-pub(super) use fast::{Caller, Queue};
-pub(super) use handover::Handovers;
+pub(super) use fast::Caller;
 pub use hedge::HedgeCount;
-pub(super) use hedge::Hedges;
-pub(super) use pipeline::Pipelines;
+pub(super) use origin::Origin;
 pub use read::{Confirmation, RoundId};
-pub(super) use read::{Confirmations, WriteBack};
-pub(super) use retry::{Attempts, SentWrites};
-pub(super) use route::OldRoute;
-pub(super) use terms::Terms;
 pub(super) use write::CALL_BYTES_PER_RECORD;
+
+#[derive(Debug, Default)]
+pub(super) struct CoordinatorState {
+    /// The requests that have not been executed or forwarded yet.
+    pipelines: Pipelines,
+    /// The requests that wait for other nodes.
+    pending_requests: BTreeMap<Ticket, PendingRequest>,
+    /// Those that do so on the fast path.
+    queue: Queue,
+    /// The results that the shell has not taken yet.
+    briefs: Vec<(RequestId, Brief)>,
+
+    confirmations: Confirmations,
+    /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
+    hedges: Hedges,
+    /// The copies that reads have found to differ from this node's since the last tick.
+    read_repairs: BTreeSet<(PartitionId, NodeId)>,
+    /// Reads that are answered only once read repair has brought their result to a quorum.
+    pending_write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
+    /// The size of recent results of reads. It rises at once and decays gradually.
+    recent_result_bytes: usize,
+
+    attempts: Attempts,
+    sent_writes: SentWrites,
+    /// The routes whose coordinator has changed while requests were in flight.
+    old_routes: BTreeMap<Route, OldRoute>,
+    handovers: Handovers,
+    terms: Terms,
+    /// Whether the node is about to stop, and leaves coordination to the next owner.
+    is_leaving: bool,
+    /// Whether all nodes have [`Capabilities::BUSY_NOTICES`](crate::Capabilities::BUSY_NOTICES).
+    waits_for_busy_nodes: bool,
+}
+
+impl CoordinatorState {
+    pub(super) fn load(local: &Local, store: &dyn Store) -> Self {
+        let mut terms = Terms::default();
+        for partition in local.share() {
+            // An unreadable promise is a lost one, which the other owners make up for.
+            if let Ok(Some(stored)) = store.get(&record::promised_term(partition)) {
+                terms.voter.note_term(partition, record::decode(&stored).unwrap_or(0));
+            }
+        }
+        Self { terms, ..Self::default() }
+    }
+}
+
+/// The state of coordination, with the parts that it calls.
+pub(super) struct Coordinator<'c> {
+    state: &'c mut CoordinatorState,
+    anti_entropy: &'c mut AntiEntropyState,
+    ownership: &'c mut Ownership,
+    replication: &'c mut Replication,
+    local: &'c mut Local,
+}
+
+impl<'c> Coordinator<'c> {
+    #[inline(always)]
+    pub(super) fn new(
+        state: &'c mut CoordinatorState,
+        anti_entropy: &'c mut AntiEntropyState,
+        ownership: &'c mut Ownership,
+        replication: &'c mut Replication,
+        local: &'c mut Local,
+    ) -> Self {
+        Self { state, anti_entropy, ownership, replication, local }
+    }
+}
 
 /// A request that waits for other nodes.
 #[derive(Debug)]
-pub(super) struct PendingRequest {
+struct PendingRequest {
     /// The client or node that gets the answer.
     origin: Origin,
     began_ms: u64,
@@ -158,7 +235,7 @@ impl Task {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns the task of a request that this node executes.
     #[inline]
     fn task_for(&self, view: &View, next: &Unstarted) -> Task {
@@ -185,7 +262,7 @@ impl Core {
         let owners = replicas.owners_with_lost();
         if task.required_quorum.max_count() > owners.max(1) {
             Some(Failure::TooManyOwners { owners })
-        } else if replicas.serving.is_empty() || !self.has_partition(task.partition) {
+        } else if replicas.serving.is_empty() || !self.local.has_partition(task.partition) {
             Some(Failure::NotAnOwner)
         } else {
             None
@@ -196,15 +273,15 @@ impl Core {
     fn execute(&mut self, turn: &mut TurnState<'_>, mut task: Task, request: Request) {
         let Task { origin, partition, .. } = task;
         // The first attempt is recognized by the retry's entries. So the retry skips none, and is dated after it.
-        if self.attempts.is_retry(origin) {
+        if self.state.attempts.is_retry(origin) {
             task.exposure = Exposure::Events;
-            self.advance_past_owner_clocks(turn.now);
+            self.local.advance_past_owner_clocks(turn.now);
         }
         // The answer may show the client any dot minted so far.
         if task.exposure == Exposure::Events
-            && let Some(local) = self.partitions.get(partition)
+            && let Some(copy) = self.local.partitions.get(partition)
         {
-            local.mark_observed();
+            copy.mark_observed();
         }
         match request.operation {
             Operation::Write(ref write) => {
@@ -238,7 +315,7 @@ impl Core {
             _ => replicas.verdict(need, &Receipt::default(), &candidates),
         };
         // This node is a candidate whether or not it has a disk.
-        let disks = candidates.len() - usize::from(self.settings.durability == Durability::Volatile);
+        let disks = candidates.len() - usize::from(self.local.settings.durability == Durability::Volatile);
         if verdict != QuorumState::Impossible && disks >= usize::from(need.on_disk) {
             return None;
         }
@@ -246,80 +323,39 @@ impl Core {
         Some(self.no_quorum(task.partition, need, reachable_owners, false))
     }
 
-    /// Returns whether this node's copy may answer, once any step has ended. Only a replica's copy must be whole.
-    pub(super) fn can_be_read(&self, partition: PartitionId) -> bool {
-        if self.partitions_to_bootstrap.contains(&partition) {
-            return false;
-        }
-        let Some(local) = self.partitions.get(partition) else { return false };
-        (local.needs_nothing() || !local.cluster.is_replica) && !local.catch_up.has_skipped_layout
-    }
-
-    pub(super) fn can_be_read_now(&self, partition: PartitionId) -> bool {
-        self.can_be_read(partition) && !self.is_in_step(partition)
-    }
-
-    /// Returns whether this node is an owner with a readable copy of the partition.
-    fn is_readable_owner(&self, partition: PartitionId) -> bool {
-        self.role_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
-    }
-
-    fn is_in_step(&self, partition: PartitionId) -> bool {
-        self.partitions.get(partition).is_some_and(Partition::is_in_step)
-    }
-
-    /// Returns whether this node would now answer from its copy as an owner.
-    #[cfg(feature = "world")]
-    pub(crate) fn shows_copy(&self, partition: PartitionId) -> bool {
-        self.is_readable_owner(partition) && !self.is_in_step(partition)
-    }
-
     fn timeout_ms(&self, request: &Request) -> u64 {
         match request.timeout_ms {
             Some(timeout_ms) => u64::from(timeout_ms),
-            None => self.settings.timeout_ms,
+            None => self.local.settings.timeout_ms,
         }
     }
 
     /// Returns whether a request is a client's, with the default timeout. Noticing a failed node takes most of that, so it gets more.
     #[inline]
     fn may_wait_longer(&self, origin: Origin, request: &Request) -> bool {
-        matches!(origin, Origin::Client(_)) && self.timeout_ms(request) == self.settings.timeout_ms
+        matches!(origin, Origin::Client(_)) && self.timeout_ms(request) == self.local.settings.timeout_ms
     }
 
     /// Returns the nodes that could take part: reachable owners, stand-ins for the others, and this node.
     fn candidates(&self, route: Route) -> Nodes {
-        let Some(view) = &self.view else { return Nodes::new() };
+        let Some(view) = &self.local.view else { return Nodes::new() };
         let owners = view.replicas_on(route).serving.iter().filter(|node| view.alive.contains(node));
         let mut candidates: Nodes = owners.copied().chain(view.stand_ins_on(route)).collect();
-        if !candidates.contains(&self.me.node) {
-            candidates.push(self.me.node);
+        if !candidates.contains(&self.local.me.node) {
+            candidates.push(self.local.me.node);
         }
         candidates
     }
 
     /// Returns the previous owners that may still act as owners for requests on this route.
     fn previous_owners_on(&self, route: Route) -> Cow<'_, BTreeSet<NodeId>> {
-        let all = self.previous_owners.of(route.partition);
+        let all = self.ownership.previous_owners_of(route.partition);
         if route.locality == Locality::Zone
-            && let Some(view) = &self.view
+            && let Some(view) = &self.local.view
         {
             return Cow::Owned(all.iter().copied().filter(|node| !view.is_remote(*node)).collect());
         }
         Cow::Borrowed(all)
-    }
-
-    fn is_alive_in_view(&self, node: NodeId) -> bool {
-        self.view.as_ref().is_some_and(|view| view.alive.contains(&node))
-    }
-
-    fn sees_owner(&self, partition: PartitionId) -> bool {
-        self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some())
-    }
-
-    fn role_of(&self, node: NodeId, partition: PartitionId) -> Part {
-        let owns = self.view.as_ref().is_some_and(|view| view.replicas(partition).serving.contains(&node));
-        if owns { Part::Owner } else { Part::StandIn }
     }
 }
 

@@ -4,7 +4,7 @@
 //! [spliced](crate::wal::splice) around it.
 //!
 //! The record is logged whole only once for each checkpoint. The delta has a *patch*: the changed bytes, and the dot of
-//! the value that they change (`core/patches.rs`).
+//! the value that they change (`core/receive/patches.rs`).
 
 use std::sync::Arc;
 

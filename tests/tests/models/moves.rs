@@ -90,7 +90,7 @@ struct Moves {
     writes: usize,
     /// Do nodes tell each other whom they count among those before?
     vouches: bool,
-    /// May a replica bootstrap without a quorum of the serving owners (`replica/src/core/live_holders.rs`)?
+    /// May a replica bootstrap without a quorum of the serving owners (`replica/src/core/ownership/live_holders.rs`)?
     uses_live_holders: bool,
     without: &'static [Guard],
 }

@@ -1,26 +1,28 @@
 //! Fetches the events that a request waits for: those of its session, its read quorum or its term.
 
 use crate::context::Context;
-use crate::core::{Core, TICK_MS, TurnState};
+use crate::core::TICK_MS;
+use crate::core::coordinate::Coordinator;
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 
 /// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
 const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
 
-impl Core {
+impl Coordinator<'_> {
     /// Asks all reachable holders for their clocks, which starts a pull from any that is ahead.
     pub(super) fn request_peer_clocks(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if self.is_in_step(partition) {
+        if self.local.is_in_step(partition) {
             return;
         }
-        let Some(view) = self.view.clone() else { return };
-        if let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.is_far_behind()) {
+        let Some(view) = self.local.view.clone() else { return };
+        if let Some(copy) = self.local.partitions.get_mut(partition).filter(|copy| !copy.is_far_behind()) {
             // The node that was asked before may have failed.
-            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
+            copy.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
         }
-        let me = self.me.node;
+        let me = self.local.me.node;
         for node in self.candidates(partition.into()).into_iter().filter(|node| *node != me) {
-            self.send_clock(turn, &view, partition, node, true);
+            self.local.send_clock(turn, &view, partition, node, true);
         }
     }
 
@@ -32,14 +34,14 @@ impl Core {
         from: NodeId,
         clock: &Context,
     ) {
-        let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.clock().has_all_of(clock)) else {
+        let Some(copy) = self.local.partitions.get_mut(partition).filter(|copy| !copy.clock().has_all_of(clock)) else {
             return;
         };
-        if !local.is_far_behind() {
-            local.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
+        if !copy.is_far_behind() {
+            copy.time_out_pull(turn.now.mono_ms, PULL_TIMEOUT_MS);
         }
-        if local.can_pull() && local.cluster.is_replica {
-            self.pull(turn, partition, from);
+        if copy.can_pull() && copy.cluster.is_replica {
+            self.local.pull(turn, partition, from);
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
-use crate::core::durability::{Deferred, WaitFor};
-use crate::core::{Action, Core, TurnState};
+use crate::core::Action;
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
+use crate::core::local::durability::{Deferred, WaitFor};
+use crate::core::local::turn_state::TurnState;
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Failure, OwnerReport};
@@ -15,7 +16,7 @@ const EXPLAIN_TIMEOUT_MS: u64 = 500;
 /// The longer wait for reports of durable state, since a node may flush only once a second.
 const STORED_TIMEOUT_MS: u64 = 1_500;
 
-impl Core {
+impl Coordinator<'_> {
     pub(super) fn coordinate_explain(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -24,23 +25,24 @@ impl Core {
         ack_level: AckLevel,
     ) {
         let Task { origin, partition, .. } = task;
-        let own = match self.transact(turn, partition, |p, txn| p.explain(txn, &key)) {
-            Ok(report) => self.report_at_level(report, ack_level),
+        let own = match self.local.transact(turn, partition, |p, txn| p.explain(txn, &key)) {
+            Ok(report) => self.local.report_at_level(report, ack_level),
             Err(error) => return turn.out.push(origin.fail(Failure::Store(error))),
         };
-        let Some(view) = self.view.clone() else { return };
+        let Some(view) = self.local.view.clone() else { return };
         let mut nodes: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
         // Add the current stand-ins, and earlier ones that still hold data.
-        let local = self.partitions.get(partition);
-        let stand_ins_with_data = local.into_iter().flat_map(|local| local.stand_ins_with_data());
-        for node in view.stand_ins(partition).into_iter().chain(stand_ins_with_data).chain([self.me.node]) {
+        let copy = self.local.partitions.get(partition);
+        let stand_ins_with_data = copy.into_iter().flat_map(|copy| copy.stand_ins_with_data());
+        for node in view.stand_ins(partition).into_iter().chain(stand_ins_with_data).chain([self.local.me.node]) {
             if !nodes.iter().any(|(known, _)| *known == node) {
                 nodes.push((node, Part::StandIn));
             }
         }
         let others = nodes.iter().map(|(node, _)| *node);
-        let others: Vec<NodeId> = others.filter(|node| *node != self.me.node && view.alive.contains(node)).collect();
-        let ticket = self.new_ticket();
+        let others: Vec<NodeId> =
+            others.filter(|node| *node != self.local.me.node && view.alive.contains(node)).collect();
+        let ticket = self.local.new_ticket();
         for node in &others {
             let key = ByteString(key.clone());
             let message = match ack_level {
@@ -52,11 +54,14 @@ impl Core {
         let max_ms = if ack_level == AckLevel::Disk { STORED_TIMEOUT_MS } else { EXPLAIN_TIMEOUT_MS };
         let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
-        self.pending_requests.insert(ticket, task.into_pending(turn, awaited));
-        match self.awaited_batch(WaitFor::OnDisk(self.last_batch_of(partition))).filter(|_| ack_level == AckLevel::Disk)
+        self.state.pending_requests.insert(ticket, task.into_pending(turn, awaited));
+        match self
+            .local
+            .awaited_batch(WaitFor::OnDisk(self.local.last_batch_of(partition)))
+            .filter(|_| ack_level == AckLevel::Disk)
         {
-            Some(seq) => self.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
-            None => self.on_inspected(turn, self.me.node, ticket, own),
+            Some(seq) => self.local.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
+            None => self.on_inspected(turn, self.local.me.node, ticket, own),
         }
     }
 
@@ -68,7 +73,7 @@ impl Core {
         report: OwnerReport,
     ) {
         if let Some(PendingRequest { awaited: Awaited::Explain { reports, .. }, .. }) =
-            self.pending_requests.get_mut(&ticket)
+            self.state.pending_requests.get_mut(&ticket)
         {
             reports.insert(from, report);
             self.finish_explain(turn, ticket);
@@ -76,13 +81,13 @@ impl Core {
     }
 
     fn finish_explain(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        let is_complete = match self.pending_requests.get(&ticket) {
+        let is_complete = match self.state.pending_requests.get(&ticket) {
             Some(PendingRequest { awaited: Awaited::Explain { reports, expected_reports, .. }, .. }) => {
                 reports.len() >= *expected_reports
             }
             _ => false,
         };
-        if is_complete && let Some(pending) = self.pending_requests.remove(&ticket) {
+        if is_complete && let Some(pending) = self.state.pending_requests.remove(&ticket) {
             self.finish_without_quorum(turn, pending);
         }
     }

@@ -5,7 +5,7 @@
 //! answered. Whatever else may happen to it, such as a refusal, a delay or a new view, first *promotes* it to an ordinary
 //! pending request, so that all rules for failures exist once.
 //!
-//! [`Core::plan_fast`] decides whether a request qualifies, and [`Core::start_fast`] starts it. `fast/write.rs` follows a
+//! [`Coordinator::plan_fast`] decides whether a request qualifies, and [`Coordinator::start_fast`] starts it. `fast/write.rs` follows a
 //! write from there to its answer.
 //!
 //! A request does not qualify if it has a session or the locality `zone`, if it is over 16 KiB, or if its partition has
@@ -17,9 +17,10 @@ mod queue;
 mod write;
 
 use crate::context::MAX_RUN_EVENTS;
-use crate::core::bundles::{MemberIndex, Owners};
-use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, RequestId, TurnState};
+use crate::core::coordinate::{Coordinator, CoordinatorState, Origin};
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::bundles::{MemberIndex, Owners};
+use crate::core::{RequestId, Reservation};
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::model::place::CellKind;
@@ -28,7 +29,7 @@ use crate::pack::bundle::Reply;
 use crate::partition::{Applied, Partition};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 
-pub(in crate::core) use queue::Queue;
+pub(super) use queue::Queue;
 
 /// The largest quorum of a read or a forwarded write on the fast path. A larger one is counted by the coordinator.
 const SMALL_QUORUM: u8 = 2;
@@ -84,21 +85,29 @@ pub(in crate::core) struct Plan {
     needed: u8,
 }
 
-impl Core {
+impl CoordinatorState {
+    /// See [`Core::take_briefs`](crate::Core::take_briefs).
+    #[inline]
+    pub(in crate::core) fn take_briefs(&mut self) -> impl Iterator<Item = (RequestId, Brief)> + '_ {
+        self.briefs.drain(..)
+    }
+}
+
+impl Coordinator<'_> {
     /// Returns whether this owner's copy can take a request now, and no old route holds requests back.
     #[inline]
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
         self.takes_requests()
-            && !self.jobs.is_busy(partition)
-            && !self.partitions_to_bootstrap.contains(&partition)
-            && self.partitions.get(partition).is_some_and(Partition::is_current)
-            && (self.old_routes.is_empty() || !self.old_routes.contains_key(&partition.into()))
+            && !self.local.jobs.is_busy(partition)
+            && !self.local.partitions_to_bootstrap.contains(&partition)
+            && self.local.partitions.get(partition).is_some_and(Partition::is_current)
+            && (self.state.old_routes.is_empty() || !self.state.old_routes.contains_key(&partition.into()))
     }
 
     /// Returns whether this node leaves no request to others for its own sake.
     #[inline]
     pub(super) fn takes_requests(&self) -> bool {
-        !self.needs_incarnation && !self.is_leaving && !self.has_stepped_aside()
+        !self.local.needs_incarnation && !self.state.is_leaving && !self.has_stepped_aside()
     }
 
     /// Returns the plan of a request, if it may take the fast path.
@@ -120,7 +129,7 @@ impl Core {
 
     #[inline]
     fn plan_quorum(&self, partition: PartitionId, quorum: Quorum) -> Option<Plan> {
-        let owners = self.bundles.owners(partition)?;
+        let owners = self.replication.bundles.owners(partition)?;
         let Quorum { nodes, owners: None, on_disk: None, kind: QuorumKind::Sloppy, write_back: false, locality } =
             quorum
         else {
@@ -132,7 +141,7 @@ impl Core {
         }
         // The queue counts owners regardless of their zones.
         let counts_any_owner =
-            locality == Locality::Cluster || self.view.as_ref().is_some_and(|view| !view.has_zones());
+            locality == Locality::Cluster || self.local.view.as_ref().is_some_and(|view| !view.has_zones());
         if !counts_any_owner || !self.is_current(partition) {
             return None;
         }
@@ -154,7 +163,7 @@ impl Core {
         // A request with another locality has a plan only if there are no zones.
         request.quorum.locality = Locality::Cluster;
         // The queue has a slot for every ticket since its oldest request, so one slow request would let it grow.
-        if self.queue.is_too_long(Ticket(self.next_ticket)) {
+        if self.state.queue.is_too_long(self.local.last_ticket()) {
             self.promote_all(turn);
         }
         // An owner coordinates whatever is forwarded to it, unless the sender has skipped an earlier one.
@@ -165,7 +174,8 @@ impl Core {
             return Err(request);
         }
         let coordinates = plan.owners.coordinator() == plan.owners.own || matches!(caller.origin(), Origin::Node(..));
-        if self.attempts.history(caller.origin()).is_some() || (coordinates && !self.may_execute_now(caller, &request))
+        if self.state.attempts.history(caller.origin()).is_some()
+            || (coordinates && !self.may_execute_now(caller, &request))
         {
             return Err(request);
         }
@@ -188,15 +198,15 @@ impl Core {
     /// Returns whether a write needs no step of a handover.
     #[inline]
     fn may_execute_now(&self, caller: Caller, request: &Request) -> bool {
-        self.handovers.holds(request.route())
+        self.state.handovers.holds(request.route())
             && !self.is_cancelled(caller.origin())
-            && self.view.as_ref().is_some_and(|view| !self.awaits_ping(view, caller.origin(), request))
+            && self.local.view.as_ref().is_some_and(|view| !self.awaits_ping(view, caller.origin(), request))
     }
 
     /// Returns whether this incarnation is far from the most dots that it may mint in a partition.
     #[inline]
     fn has_spare_dots(&self, partition: PartitionId) -> bool {
-        self.partitions.get(partition).is_some_and(|local| local.minted() < MAX_RUN_EVENTS / 2)
+        self.local.partitions.get(partition).is_some_and(|copy| copy.minted() < MAX_RUN_EVENTS / 2)
     }
 
     /// Starts a write on the fast path if it may take that, and returns it otherwise. Nothing may be ahead of it in its pipeline.
@@ -218,12 +228,7 @@ impl Core {
     #[inline]
     pub(super) fn is_quorum_with(&self, coordinator: NodeId, request: &Request) -> bool {
         let Some(Plan { owners, needed }) = self.plan_fast(request) else { return false };
-        needed <= SMALL_QUORUM && self.bundles.node(owners.member(owners.coordinator())) == coordinator
-    }
-
-    /// Takes the results of [submitted](crate::Turn::submit) requests that have ended.
-    pub fn take_briefs(&mut self) -> impl Iterator<Item = (RequestId, Brief)> + '_ {
-        self.briefs.drain(..)
+        needed <= SMALL_QUORUM && self.replication.bundles.node(owners.member(owners.coordinator())) == coordinator
     }
 
     /// Handles one reply from a bundle. `member` is the index of its sender.
@@ -239,10 +244,10 @@ impl Core {
         // Only nodes before 0.5.0 have their digests checked.
         let Reply::Held(level) = reply else { return };
         if let Some(member) = member
-            && self.queue.get(ticket).is_some()
+            && self.state.queue.get(ticket).is_some()
         {
             self.count_queued_ack(turn, member, ticket, level);
-        } else if !self.pending_requests.is_empty() {
+        } else if !self.state.pending_requests.is_empty() {
             // The request may have been promoted, which keeps its ticket.
             self.on_write_ack(turn, from, ticket, level, None);
         }
@@ -251,7 +256,7 @@ impl Core {
     /// Returns the receipt of the owners that have answered a queued request.
     fn receipt_of(&self, owners: &Owners, answered: u16, on_disk: u16) -> Receipt {
         let holder = |position: u8| Holder {
-            node: self.bundles.node(owners.member(position)),
+            node: self.replication.bundles.node(owners.member(position)),
             part: Part::Owner,
             medium: if on_disk & 1 << position == 0 { AckLevel::Memory } else { AckLevel::Disk },
         };

@@ -17,8 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::pings::SILENT_MS;
 use crate::context::Context;
-use crate::core::coordinate::Task;
-use crate::core::{Action, Core, TICK_MS, TurnState};
+use crate::core::coordinate::{Coordinator, Task};
+use crate::core::local::turn_state::TurnState;
+use crate::core::{Action, TICK_MS};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::handover::Handover;
@@ -52,11 +53,11 @@ struct Lease {
 }
 
 #[derive(Debug)]
-pub(in crate::core) struct Handovers {
+pub(super) struct Handovers {
     /// Whether all nodes have [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS).
-    pub(in crate::core) is_enabled: bool,
+    pub(super) is_enabled: bool,
     /// The time at which this node last heard that a peer had gone on without it.
-    pub(in crate::core) bypassed_at_ms: Option<u64>,
+    pub(super) bypassed_at_ms: Option<u64>,
     /// For each route, whether this node may execute its writes.
     held: Box<[bool]>,
     claims: BTreeMap<Route, Claim>,
@@ -103,12 +104,12 @@ impl Handovers {
     }
 
     #[inline]
-    pub(in crate::core) fn has_due_grants(&self) -> bool {
+    pub(super) fn has_due_grants(&self) -> bool {
         !self.due_grants.is_empty()
     }
 
     /// Lets all grants lapse, because another owner may have executed without this node's.
-    pub(in crate::core) fn lapse(&mut self) {
+    pub(super) fn lapse(&mut self) {
         self.held.fill(false);
         for claim in self.claims.values_mut() {
             claim.ticket = None;
@@ -118,7 +119,7 @@ impl Handovers {
     }
 
     /// As [`Handovers::lapse`]. The time of the pause does not count as a wait for other owners.
-    pub(in crate::core) fn lapse_after_pause(&mut self, pause_ms: u64) {
+    pub(super) fn lapse_after_pause(&mut self, pause_ms: u64) {
         self.lapse();
         for claim in self.claims.values_mut() {
             claim.began_ms += pause_ms.saturating_sub(crate::core::SHORT_PAUSE_MS);
@@ -135,43 +136,43 @@ impl Handovers {
     }
 
     /// Lets the grants of one partition lapse.
-    pub(in crate::core) fn lapse_in(&mut self, partition: PartitionId) {
+    pub(super) fn lapse_in(&mut self, partition: PartitionId) {
         for is_in_zone in [false, true] {
             self.held[index_of(route_of(partition, is_in_zone))] = false;
         }
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns whether this node may execute a write on a route. If not, it asks for the grants and events that it lacks.
     #[inline]
     pub(super) fn claim(&mut self, turn: &mut TurnState<'_>, view: &View, task: Task) -> bool {
         let route = task.route();
-        if self.handovers.holds(route) || self.continue_claim(turn, view, route) {
+        if self.state.handovers.holds(route) || self.continue_claim(turn, view, route) {
             return true;
         }
-        if let Some(claim) = self.handovers.claims.get_mut(&route) {
+        if let Some(claim) = self.state.handovers.claims.get_mut(&route) {
             // A client's own short timeout must not end the claim before healthy owners can answer.
-            claim.timeout_ms = claim.timeout_ms.min(task.timeout_ms.max(self.settings.timeout_ms / 3));
+            claim.timeout_ms = claim.timeout_ms.min(task.timeout_ms.max(self.local.settings.timeout_ms / 3));
         }
         false
     }
 
     fn continue_claim(&mut self, turn: &mut TurnState<'_>, view: &View, route: Route) -> bool {
-        let claim = self.handovers.claims.remove(&route);
+        let claim = self.state.handovers.claims.remove(&route);
         // A stand-in executes only while it reaches no owner.
-        if self.role_of(self.me.node, route.partition) != Part::Owner {
+        if self.local.role_of(self.local.me.node, route.partition) != Part::Owner {
             return true;
         }
         let mut claim = claim.unwrap_or_else(|| {
-            self.handovers.last_number = self.handovers.last_number.saturating_add(1);
+            self.state.handovers.last_number = self.state.handovers.last_number.saturating_add(1);
             let (grants, later_claims) = Default::default();
-            let number = self.handovers.last_number;
+            let number = self.state.handovers.last_number;
             Claim {
                 number,
                 ticket: None,
                 began_ms: turn.now.mono_ms,
-                timeout_ms: self.settings.timeout_ms,
+                timeout_ms: self.local.settings.timeout_ms,
                 ask_at_ms: 0,
                 grants,
                 later_claims,
@@ -180,7 +181,7 @@ impl Core {
         let owners = self.owners_to_ask(view, route);
         if turn.now.mono_ms >= claim.ask_at_ms {
             claim.ask_at_ms = turn.now.mono_ms + ASK_AGAIN_MS;
-            let ticket = *claim.ticket.get_or_insert_with(|| self.new_ticket());
+            let ticket = *claim.ticket.get_or_insert_with(|| self.local.new_ticket());
             let is_in_zone = route.locality == Locality::Zone;
             for node in owners.iter().filter(|node| !claim.grants.contains_key(node)) {
                 let body = Handover::Claim { is_in_zone, ticket, number: claim.number, wall_ms: turn.now.wall_ms };
@@ -188,22 +189,25 @@ impl Core {
             }
         }
         if owners.iter().any(|node| self.awaits_owner(turn, view, route, &claim, *node)) {
-            self.handovers.claims.insert(route, claim);
+            self.state.handovers.claims.insert(route, claim);
             return false;
         }
-        self.handovers.held[index_of(route)] = true;
-        self.handovers.due_grants.extend(claim.later_claims.into_iter().map(|(node, ticket)| (route, node, ticket)));
-        self.pipelines.wake_later(route.partition);
+        self.state.handovers.held[index_of(route)] = true;
+        self.state
+            .handovers
+            .due_grants
+            .extend(claim.later_claims.into_iter().map(|(node, ticket)| (route, node, ticket)));
+        self.state.pipelines.wake_later(route.partition);
         true
     }
 
     fn owners_to_ask(&self, view: &View, route: Route) -> Nodes {
         let others_on = |route| -> Nodes {
             let owners = view.replicas_on(route).serving.iter().copied();
-            owners.filter(|node| *node != self.me.node && view.alive.contains(node)).collect()
+            owners.filter(|node| *node != self.local.me.node && view.alive.contains(node)).collect()
         };
         let others = others_on(route);
-        let was_away = self.partitions.get(route.partition).is_some_and(|local| local.catch_up.may_be_stale);
+        let was_away = self.local.partitions.get(route.partition).is_some_and(|copy| copy.catch_up.may_be_stale);
         // While a zone's only owner was away, another zone has taken its requests.
         if others.is_empty() && was_away { others_on(route.partition.into()) } else { others }
     }
@@ -219,14 +223,15 @@ impl Core {
     ) -> bool {
         let partition = route.partition;
         // An owner that resumes just as it is taken for silent executes its old requests. Their retries must follow them.
-        let has_lease = self.handovers.leases.get(&(route, node)).is_some_and(|it| turn.now.mono_ms < it.until_ms);
+        let has_lease =
+            self.state.handovers.leases.get(&(route, node)).is_some_and(|it| turn.now.mono_ms < it.until_ms);
         if view.is_silent(node) && !has_lease {
             return false;
         }
         // The grant follows that owner's abandoned requests in this node's backlog. They could run until they time out.
-        let timeout_ms = self.settings.timeout_ms.saturating_add(TICK_MS);
+        let timeout_ms = self.local.settings.timeout_ms.saturating_add(TICK_MS);
         let was_bypassed =
-            self.handovers.bypassed_at_ms.is_some_and(|ms| turn.now.mono_ms.saturating_sub(ms) < timeout_ms);
+            self.state.handovers.bypassed_at_ms.is_some_and(|ms| turn.now.mono_ms.saturating_sub(ms) < timeout_ms);
         if was_bypassed && !claim.grants.contains_key(&node) && !view.is_impaired(node) {
             return true;
         }
@@ -235,11 +240,13 @@ impl Core {
         if turn.now.mono_ms >= claim.began_ms.saturating_add(limit_ms) {
             return false;
         }
-        let (Some(clock), Some(local)) = (claim.grants.get(&node), self.partitions.get(partition)) else { return true };
-        if local.clock().has_all_of(clock) || local.is_blocked_on(clock) {
+        let (Some(clock), Some(copy)) = (claim.grants.get(&node), self.local.partitions.get(partition)) else {
+            return true;
+        };
+        if copy.clock().has_all_of(clock) || copy.is_blocked_on(clock) {
             return false;
         }
-        if local.is_behind(node, clock) && !self.jobs.is_busy(partition) {
+        if copy.is_behind(node, clock) && !self.local.jobs.is_busy(partition) {
             self.pull_if_lacking(turn, partition, node, clock);
         }
         true
@@ -247,12 +254,12 @@ impl Core {
 
     /// Claims the routes that this node coordinates before a write has to wait for that.
     pub(in crate::core) fn claim_ahead(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
-        if self.is_unused(partition) {
+        if self.ownership.is_unused(partition) {
             return;
         }
         for route in [false, view.has_zones()].map(|is_in_zone| route_of(partition, is_in_zone)) {
-            if !self.handovers.holds(route)
-                && view.next_hop(route) == Some(self.me.node)
+            if !self.state.handovers.holds(route)
+                && view.next_hop(route) == Some(self.local.me.node)
                 && !view.awaits_probes(route)
                 && self.is_current(partition)
             {
@@ -263,11 +270,11 @@ impl Core {
 
     /// Repeats or ends the open claims. Each tick and each new view does this.
     pub(super) fn watch_handovers(&mut self, turn: &mut TurnState<'_>, view: &View) {
-        for route in self.handovers.claims.keys().copied().collect::<Vec<_>>() {
+        for route in self.state.handovers.claims.keys().copied().collect::<Vec<_>>() {
             self.continue_claim(turn, view, route);
         }
         self.ask_to_leave(turn, view);
-        self.clock_leads.follow(view);
+        self.local.follow_owner_clocks(view);
     }
 
     pub(in crate::core) fn on_handover(
@@ -278,7 +285,7 @@ impl Core {
         HandoverMessage(body): HandoverMessage,
     ) {
         if let Handover::Claim { wall_ms, .. } | Handover::Grant { wall_ms, .. } = body {
-            self.clock_leads.note(from, wall_ms.saturating_sub(turn.now.wall_ms));
+            self.local.note_owner_clock(from, wall_ms, turn.now);
         }
         match body {
             Handover::Claim { is_in_zone, ticket, number, .. } => {
@@ -298,9 +305,9 @@ impl Core {
     }
 
     fn on_claim(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ticket: Ticket, number: u64) {
-        self.handovers.last_number = self.handovers.last_number.max(number);
-        if let Some(own) = self.handovers.claims.get_mut(&route)
-            && (own.number, self.me.node) < (number, from)
+        self.state.handovers.last_number = self.state.handovers.last_number.max(number);
+        if let Some(own) = self.state.handovers.claims.get_mut(&route)
+            && (own.number, self.local.me.node) < (number, from)
         {
             own.later_claims.insert(from, ticket);
         } else {
@@ -309,37 +316,37 @@ impl Core {
     }
 
     fn grant(&mut self, turn: &mut TurnState<'_>, to: NodeId, route: Route, ticket: Ticket) {
-        let Some(clock) = self.clock(route.partition).cloned() else { return };
+        let Some(clock) = self.local.clock(route.partition).cloned() else { return };
         let is_in_zone = route.locality == Locality::Zone;
         // Each zone has its own coordinator.
-        let is_rival = !is_in_zone || self.view.as_ref().is_none_or(|view| !view.is_remote(to));
+        let is_rival = !is_in_zone || self.local.view.as_ref().is_none_or(|view| !view.is_remote(to));
         if is_rival {
-            self.handovers.held[index_of(route)] = false;
-            if let Some(own) = self.handovers.claims.get_mut(&route) {
+            self.state.handovers.held[index_of(route)] = false;
+            if let Some(own) = self.state.handovers.claims.get_mut(&route) {
                 own.grants.remove(&to);
             }
         }
         // A job may still add a write. The claimant's term would fail the calls that still await their votes.
-        if self.jobs.is_busy(route.partition) || self.awaits_votes(route) {
-            if !self.handovers.due_grants.contains(&(route, to, ticket)) {
-                self.handovers.due_grants.push((route, to, ticket));
+        if self.local.jobs.is_busy(route.partition) || self.awaits_votes(route) {
+            if !self.state.handovers.due_grants.contains(&(route, to, ticket)) {
+                self.state.handovers.due_grants.push((route, to, ticket));
             }
             return;
         }
         // An owner that hears nothing repeats its claim, which must not renew the lease.
-        if self.handovers.leases.get(&(route, to)).is_none_or(|lease| lease.ticket != ticket) {
-            self.handovers.leases.insert((route, to), Lease { ticket, until_ms: turn.now.mono_ms + SILENT_MS });
+        if self.state.handovers.leases.get(&(route, to)).is_none_or(|lease| lease.ticket != ticket) {
+            self.state.handovers.leases.insert((route, to), Lease { ticket, until_ms: turn.now.mono_ms + SILENT_MS });
         }
         // The deltas go first, so that the claimant need not pull.
-        self.bundles.send_before(route.partition, turn.out);
+        self.replication.bundles.send_before(route.partition, turn.out);
         let body = Handover::Grant { is_in_zone, ticket, clock, wall_ms: turn.now.wall_ms };
         turn.out.push(send(to, route.partition, body));
     }
 
     fn on_grant(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ticket: Ticket, clock: Context) {
-        if let Some(claim) = self.handovers.claims.get_mut(&route)
+        if let Some(claim) = self.state.handovers.claims.get_mut(&route)
             && claim.ticket == Some(ticket)
-            && let Some(view) = self.view.clone()
+            && let Some(view) = self.local.view.clone()
         {
             claim.grants.insert(from, clock);
             self.continue_claim(turn, &view, route);
@@ -347,8 +354,8 @@ impl Core {
     }
 
     /// Grants the claims that have waited for this node's writes.
-    pub(in crate::core) fn send_due_grants(&mut self, turn: &mut TurnState<'_>) {
-        for (route, node, ticket) in std::mem::take(&mut self.handovers.due_grants) {
+    pub(super) fn send_due_grants(&mut self, turn: &mut TurnState<'_>) {
+        for (route, node, ticket) in std::mem::take(&mut self.state.handovers.due_grants) {
             self.grant(turn, node, route, ticket);
         }
     }

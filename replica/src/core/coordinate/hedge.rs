@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::context::Context;
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
-use crate::core::coordinate::{Awaited, Caller, PendingRequest};
-use crate::core::{Core, Origin, TurnState};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -40,7 +40,7 @@ struct TimedRead {
 
 /// Timers for reads that have not asked every candidate.
 #[derive(Debug)]
-pub(in crate::core) struct Hedges {
+pub(super) struct Hedges {
     /// The time at which each read, by correlation id, asks further nodes if it is still waiting.
     timers: VecDeque<(u64, TimedRead)>,
     /// Timers that fired while `hedge_budget` was spent, with the later time at which they hedge regardless.
@@ -118,22 +118,22 @@ impl Hedges {
     }
 
     /// Forgets what the partitions with a new coordinator have shown. Some of it may be lost with the old one.
-    pub(in crate::core) fn forget_shown(&mut self, before: &View, view: &View) {
+    pub(super) fn forget_shown(&mut self, before: &View, view: &View) {
         self.shown.retain(|partition, _| before.coordinator(*partition) == view.coordinator(*partition));
     }
 
-    pub(in crate::core) fn clear_slow(&mut self, node: NodeId) {
+    pub(super) fn clear_slow(&mut self, node: NodeId) {
         if !self.slow_nodes.is_empty() {
             self.slow_nodes.remove(&node);
         }
     }
 
-    pub(in crate::core) fn take_stats(&mut self) -> HedgeCount {
+    pub(super) fn take_stats(&mut self) -> HedgeCount {
         std::mem::take(&mut self.stats)
     }
 
     /// Returns when the next hedge is due.
-    pub(in crate::core) fn next_ms(&self) -> Option<u64> {
+    pub(super) fn next_ms(&self) -> Option<u64> {
         let first = |queue: &VecDeque<(u64, TimedRead)>| queue.front().map(|(due_ms, _)| *due_ms);
         first(&self.timers).into_iter().chain(first(&self.postponed_timers)).min()
     }
@@ -163,15 +163,15 @@ impl Hedges {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns whether this node can read in place of a slow coordinator. An owner uses its own copy, unless it is still
     /// catching up after an absence, or a delta waits there, which may be that of its client's last write. Any other
     /// node asks another owner.
     pub(super) fn can_replace(&self, coordinator: NodeId, route: Route) -> bool {
-        match self.partitions.get(route.partition).filter(|local| local.cluster.is_replica) {
-            Some(local) => {
-                let is_behind = local.catch_up.may_be_stale || local.has_waiting();
-                self.is_readable_owner(route.partition) && !is_behind && !self.has_stepped_aside()
+        match self.local.partitions.get(route.partition).filter(|copy| copy.cluster.is_replica) {
+            Some(copy) => {
+                let is_behind = copy.catch_up.may_be_stale || copy.has_waiting();
+                self.local.is_readable_owner(route.partition) && !is_behind && !self.has_stepped_aside()
             }
             None => self.other_owner(coordinator, route).is_some(),
         }
@@ -180,20 +180,20 @@ impl Core {
     /// Returns whether reads should avoid a node.
     #[inline]
     pub(super) fn is_slow(&self, node: NodeId) -> bool {
-        self.hedges.is_slow(node)
-            || self.view.as_ref().is_some_and(|view| view.is_overdue(node) || view.has_stepped_aside(node))
+        self.state.hedges.is_slow(node)
+            || self.local.view.as_ref().is_some_and(|view| view.is_overdue(node) || view.has_stepped_aside(node))
     }
 
     /// Returns the first event of another node in a partition that this node knows nothing of.
     pub(super) fn next_event_of(&self, node: NodeId, partition: PartitionId) -> Option<Dot> {
-        let actor = Actor { node, incarnation: self.view.as_ref()?.members.nodes.get(&node)?.incarnation };
-        let clocks = self.clock(partition).into_iter().chain(self.hedges.shown.get(&partition));
+        let actor = Actor { node, incarnation: self.local.view.as_ref()?.members.nodes.get(&node)?.incarnation };
+        let clocks = self.local.clock(partition).into_iter().chain(self.state.hedges.shown.get(&partition));
         Some(Dot::new(actor, clocks.map(|clock| clock.max(&actor)).max()? + 1))
     }
 
     /// Returns the first reachable owner other than the coordinator, slow ones last.
     fn other_owner(&self, coordinator: NodeId, route: Route) -> Option<NodeId> {
-        let view = self.view.as_ref()?;
+        let view = self.local.view.as_ref()?;
         let others = view.replicas_on(route).serving.iter().filter(|it| **it != coordinator && view.alive.contains(it));
         others.min_by_key(|node| self.is_slow(**node)).copied()
     }
@@ -207,7 +207,7 @@ impl Core {
         }
         // The coordinator's next message clears its mark, but says nothing about this read.
         read.barrier.is_hedged = true;
-        if self.is_replica(read.request.partition) {
+        if self.local.is_replica(read.request.partition) {
             return Some(NextHop::Here);
         }
         Some(NextHop::Node(self.other_owner(coordinator, read.request.route())?, Hop::Direct))
@@ -218,30 +218,31 @@ impl Core {
         if !matches!(request.operation, Operation::Read(_)) || !self.can_replace(coordinator, request.route()) {
             return false;
         }
-        if self.is_replica(partition) {
-            let has_all_shown = self.clock(partition).is_some_and(|clock| self.hedges.has_all_shown(partition, clock));
+        if self.local.is_replica(partition) {
+            let has_all_shown =
+                self.local.clock(partition).is_some_and(|clock| self.state.hedges.has_all_shown(partition, clock));
             if !has_all_shown || self.lacks_session(request) {
                 return false;
             }
         }
-        !self.has_forwarded_write(origin, partition)
+        !self.state.has_forwarded_write(origin, partition)
     }
 
     /// Notes the clock of the answer to a forwarded read. Returns `false` if it has bypassed the coordinator, and shows less than
     /// an earlier one.
     pub(super) fn accept_shown(&mut self, route: Route, by: NodeId, clock: &Context) -> bool {
         let partition = route.partition;
-        if !self.is_replica(partition)
-            && let Some(coordinator) = self.view.as_ref().and_then(|view| view.next_hop(route))
+        if !self.local.is_replica(partition)
+            && let Some(coordinator) = self.local.view.as_ref().and_then(|view| view.next_hop(route))
             && by != coordinator
-            && !self.hedges.has_all_shown(partition, clock)
+            && !self.state.hedges.has_all_shown(partition, clock)
         {
             // The read is sent to the coordinator next.
-            self.hedges.clear_slow(coordinator);
+            self.state.hedges.clear_slow(coordinator);
             return false;
         }
-        if self.clock(partition).is_none_or(|own| !own.has_all_of(clock)) {
-            self.hedges.shown.entry(partition).or_default().union(clock);
+        if self.local.clock(partition).is_none_or(|own| !own.has_all_of(clock)) {
+            self.state.hedges.shown.entry(partition).or_default().union(clock);
         }
         true
     }
@@ -249,18 +250,21 @@ impl Core {
     /// Hedges the reads that are due.
     pub(in crate::core) fn send_hedges(&mut self, turn: &mut TurnState<'_>) {
         loop {
-            let is_waiting = |read: TimedRead| match self.pipelines.barrier_mut(read.partition, read.ticket) {
+            let is_waiting = |read: TimedRead| match self.state.pipelines.barrier_mut(read.partition, read.ticket) {
                 Some(barrier) => barrier.awaited().next().is_some(),
-                None => self.pending_requests.contains_key(&read.ticket) || self.confirmations.is_awaited(read.ticket),
+                None => {
+                    self.state.pending_requests.contains_key(&read.ticket)
+                        || self.state.confirmations.is_awaited(read.ticket)
+                }
             };
-            let Some(TimedRead { partition, ticket }) = self.hedges.take_due(turn.now.mono_ms, is_waiting) else {
+            let Some(TimedRead { partition, ticket }) = self.state.hedges.take_due(turn.now.mono_ms, is_waiting) else {
                 return;
             };
-            self.hedges.stats.hedged += 1;
-            if let Some(barrier) = self.pipelines.barrier_mut(partition, ticket) {
+            self.state.hedges.stats.hedged += 1;
+            if let Some(barrier) = self.state.pipelines.barrier_mut(partition, ticket) {
                 barrier.is_hedged = true;
-                self.hedges.slow_nodes.extend(barrier.awaited());
-                self.pipelines.wake(partition);
+                self.state.hedges.slow_nodes.extend(barrier.awaited());
+                self.state.pipelines.wake(partition);
             } else if !self.give_up_round(turn.now, ticket) {
                 self.take_back_reads(turn, partition, ticket);
                 self.query_remaining(turn, ticket);
@@ -270,14 +274,15 @@ impl Core {
 
     /// Returns a slow forwarded read to its pipeline with the others in flight, if they may all bypass the coordinator.
     fn take_back_reads(&mut self, turn: &TurnState<'_>, partition: PartitionId, ticket: Ticket) {
-        let Some(PendingRequest { awaited: Awaited::Forwarded { to, .. }, .. }) = self.pending_requests.get(&ticket)
+        let Some(PendingRequest { awaited: Awaited::Forwarded { to, .. }, .. }) =
+            self.state.pending_requests.get(&ticket)
         else {
             return;
         };
-        self.hedges.slow_nodes.insert(*to);
-        let Some(pipeline) = self.pipelines.with_read(partition, ticket) else { return };
+        self.state.hedges.slow_nodes.insert(*to);
+        let Some(pipeline) = self.state.pipelines.with_read(partition, ticket) else { return };
         // If a later read has been answered, a second attempt of an earlier one could show more than that.
-        let may_bypass = |read: &Ticket| match self.pending_requests.get(read) {
+        let may_bypass = |read: &Ticket| match self.state.pending_requests.get(read) {
             Some(PendingRequest { origin, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) => {
                 self.may_bypass(*to, *origin, request)
             }
@@ -296,7 +301,7 @@ impl Core {
 
     /// Returns the reads behind one that starts again to their pipeline, so that they do not pass it.
     pub(super) fn take_back_later_reads(&mut self, turn: &TurnState<'_>, partition: PartitionId, first: Ticket) {
-        let Some(pipeline) = self.pipelines.with_read(partition, first) else { return };
+        let Some(pipeline) = self.state.pipelines.with_read(partition, first) else { return };
         if pipeline.has_later_writes() {
             return;
         }
@@ -312,13 +317,13 @@ impl Core {
     /// Gives up a forwarded read, whose answer is then ignored.
     fn take_back(&mut self, turn: &TurnState<'_>, read: Ticket) -> Option<Unstarted> {
         let PendingRequest { origin, deadline_ms, awaited: Awaited::Forwarded { read: Some(request), .. }, .. } =
-            self.pending_requests.get(&read)?
+            self.state.pending_requests.get(&read)?
         else {
             return None;
         };
         let caller = Caller::Answer(*origin);
         let request = Box::new(with_time_left(turn, Request::clone(request), *deadline_ms));
-        self.pending_requests.remove(&read);
+        self.state.pending_requests.remove(&read);
         Some(self.unstarted(turn, caller, request))
     }
 }

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use crate::core::coordinate::read::ReadQuorum;
-use crate::core::coordinate::{Caller, Task};
-use crate::core::{Core, Origin, TurnState};
+use crate::core::coordinate::{Caller, Coordinator, Origin, Task};
+use crate::core::local::turn_state::TurnState;
 use crate::message::Ticket;
 use crate::operation::{Exposure, Failure, Operation, Request};
 use crate::partition::{WriteEnv, WriteOp};
 
-impl Core {
+impl Coordinator<'_> {
     /// Starts a write that has spent its budget again as a job.
     pub(super) fn write_as_job(&mut self, turn: &TurnState<'_>, task: Task, request: Request) {
-        let env = WriteEnv { term: self.terms.label(task), ..self.env(turn.now) };
-        let procedures = Arc::clone(&self.procedures);
+        let env = WriteEnv { term: self.state.terms.label(task), ..self.local.env(turn.now) };
+        let procedures = Arc::clone(&self.local.procedures);
         let started_ms = turn.now.mono_ms;
         let others = self.write_recipients(task).len();
-        let has_zones = self.view.as_ref().is_some_and(|view| view.has_zones());
-        self.start_job(
+        let has_zones = self.local.view.as_ref().is_some_and(|view| view.has_zones());
+        self.local.start_job(
             task.partition,
             request,
             move |request, partition, txn| {
@@ -35,11 +35,13 @@ impl Core {
                 Ok((written, changes, copies))
             },
             move |core, turn, request, outcome| match outcome.map(|it| {
-                it.and_then(|(written, changes, copies)| core.replicate(turn, task, written, changes, copies))
+                it.and_then(|(written, changes, copies)| {
+                    core.coordinator().replicate(turn, task, written, changes, copies)
+                })
             }) {
                 Some(Ok(())) => {}
-                Some(Err(failure)) => core.fail_or_forward(turn, task.origin, request, failure),
-                None => core.restart_request(turn, task, request, started_ms),
+                Some(Err(failure)) => core.coordinator().fail_or_forward(turn, task.origin, request, failure),
+                None => core.coordinator().restart_request(turn, task, request, started_ms),
             },
         );
     }
@@ -55,7 +57,7 @@ impl Core {
         let Operation::Read(read) = &request.operation else { return };
         let procedure = self.prepare_procedure(turn, read);
         let now = turn.now;
-        self.start_job(
+        self.local.start_job(
             task.partition,
             request,
             move |request, partition, txn| {
@@ -63,9 +65,9 @@ impl Core {
                 procedure.read(partition, txn, &request.key, read, now.wall_ms)
             },
             move |core, turn, request, outcome| match outcome {
-                Some(Ok(found)) => core.read_or_fail(turn, task, request, quorum, Some(found)),
-                Some(Err(failure)) => core.fail_or_forward(turn, task.origin, request, failure),
-                None => core.restart_request(turn, task, request, now.mono_ms),
+                Some(Ok(found)) => core.coordinator().read_or_fail(turn, task, request, quorum, Some(found)),
+                Some(Err(failure)) => core.coordinator().fail_or_forward(turn, task.origin, request, failure),
+                None => core.coordinator().restart_request(turn, task, request, now.mono_ms),
             },
         );
     }

@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::coordinate::{Awaited, PendingRequest};
-use crate::core::{Core, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Answer, Failure};
 use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumState, Route};
 
-impl Core {
+impl Coordinator<'_> {
     /// Counts a node's acknowledgement or answer.
     pub(super) fn count_response(
         &mut self,
@@ -21,22 +21,22 @@ impl Core {
         ticket: Ticket,
         ack_level: AckLevel,
     ) {
-        let Some(pending) = self.pending_requests.get(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.get(&ticket) else { return };
         let route = pending.route();
         // A bootstrapping node receives every write and counts as a future owner. It counts towards the quorum only
         // while it stands in for an owner.
-        if let Some(view) = &self.view
+        if let Some(view) = &self.local.view
             && view.replicas(route.partition).filling.contains(&node)
             && !view.stand_ins_on(route).contains(&node)
         {
-            if let Some(pending) = self.pending_requests.get_mut(&ticket)
+            if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
                 && pending.bootstrap_acks.iter().all(|(known, _)| *known != node)
             {
                 pending.bootstrap_acks.push((node, ack_level));
             }
         } else {
-            let part = self.role_of(node, route.partition);
-            if let Some(pending) = self.pending_requests.get_mut(&ticket) {
+            let part = self.local.role_of(node, route.partition);
+            if let Some(pending) = self.state.pending_requests.get_mut(&ticket) {
                 pending.receipt.record(Holder { node, part, medium: ack_level });
             }
         }
@@ -46,7 +46,7 @@ impl Core {
     /// Records that a node cannot take part.
     pub(in crate::core) fn on_declined(&mut self, turn: &mut TurnState<'_>, from: NodeId, ticket: Ticket) {
         self.promote(turn, ticket);
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.get_mut(&ticket) else { return };
         if !pending.declined_by.contains(&from) {
             pending.declined_by.push(from);
         }
@@ -58,18 +58,18 @@ impl Core {
     /// Answers a request once its quorum is reached or has become impossible.
     pub(super) fn try_finish(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
         self.promote_bootstrap_acks(ticket);
-        let Some(pending) = self.pending_requests.get(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.get(&ticket) else { return };
         match self.verdict(pending) {
             // No better acknowledgement can come, so those of nodes that do not show the write yet count now.
             QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(turn, ticket),
             QuorumState::Waiting => {}
             QuorumState::Impossible => {
-                if let Some(pending) = self.pending_requests.remove(&ticket) {
+                if let Some(pending) = self.state.pending_requests.remove(&ticket) {
                     self.retry_or_fail(turn, ticket, pending);
                 }
             }
             QuorumState::Reached => {
-                let Some(pending) = self.pending_requests.remove(&ticket) else { return };
+                let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
                 match pending.awaited {
                     Awaited::Write(_) => self.answer_write(turn, pending),
                     _ => self.finish_merged_read(turn, pending),
@@ -80,7 +80,7 @@ impl Core {
 
     /// Returns whether a request's quorum is reached, still possible or impossible.
     fn verdict(&self, pending: &PendingRequest) -> QuorumState {
-        let Some(view) = &self.view else { return QuorumState::Impossible };
+        let Some(view) = &self.local.view else { return QuorumState::Impossible };
         match &pending.awaited {
             Awaited::Forwarded { to, grace_until_ms: None, .. } if !view.alive.contains(to) => QuorumState::Impossible,
             Awaited::Forwarded { .. } | Awaited::Explain { .. } => QuorumState::Waiting,
@@ -137,7 +137,9 @@ impl Core {
 
     /// Counts nodes that acknowledged a write while bootstrapping, and have since become owners or stand-ins.
     fn promote_bootstrap_acks(&mut self, ticket: Ticket) {
-        let (Some(pending), Some(view)) = (self.pending_requests.get_mut(&ticket), &self.view) else { return };
+        let (Some(pending), Some(view)) = (self.state.pending_requests.get_mut(&ticket), &self.local.view) else {
+            return;
+        };
         if pending.bootstrap_acks.is_empty() {
             return;
         }
@@ -155,11 +157,11 @@ impl Core {
     }
 
     /// Re-evaluates pending requests under a new view, so that none waits for its timeout needlessly.
-    pub(in crate::core) fn reevaluate_pending(&mut self, turn: &mut TurnState<'_>) {
+    pub(super) fn reevaluate_pending(&mut self, turn: &mut TurnState<'_>) {
         self.rebind_strict_writes(turn);
         self.await_final_answers(turn);
         self.retry_past_impaired(turn);
-        let tickets: Vec<Ticket> = self.pending_requests.keys().copied().collect();
+        let tickets: Vec<Ticket> = self.state.pending_requests.keys().copied().collect();
         for ticket in tickets {
             self.query_remaining(turn, ticket);
             self.try_finish(turn, ticket);
@@ -170,15 +172,15 @@ impl Core {
     pub(in crate::core) fn expire_requests(&mut self, turn: &mut TurnState<'_>) {
         self.promote_if_late(turn);
         let mut timed_out = Vec::new();
-        for (ticket, pending) in &mut self.pending_requests {
+        for (ticket, pending) in &mut self.state.pending_requests {
             // Its coordinator is about to answer, or to be replaced.
             if pending.deadline_ms <= turn.now.mono_ms
                 && let Awaited::Forwarded { to, read, write, .. } = &pending.awaited
                 && (read.is_some() || write.is_some())
-                && self.view.as_ref().is_some_and(|view| view.is_overdue(*to) || !view.alive.contains(to))
+                && self.local.view.as_ref().is_some_and(|view| view.is_overdue(*to) || !view.alive.contains(to))
                 && std::mem::take(&mut pending.may_wait_longer)
             {
-                pending.deadline_ms = pending.deadline_ms.saturating_add(self.settings.timeout_ms);
+                pending.deadline_ms = pending.deadline_ms.saturating_add(self.local.settings.timeout_ms);
             }
             let until_ms = match pending.awaited {
                 Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
@@ -192,7 +194,7 @@ impl Core {
         for ticket in timed_out {
             // These may still complete the quorum, and so end the request.
             self.count_waiting_acks(turn, ticket);
-            let Some(pending) = self.pending_requests.remove(&ticket) else { continue };
+            let Some(pending) = self.state.pending_requests.remove(&ticket) else { continue };
             if pending.deadline_ms > turn.now.mono_ms {
                 // Only the grace period has ended, so there is time for a retry.
                 self.retry_or_fail(turn, ticket, pending);
@@ -239,7 +241,7 @@ impl Core {
     ) -> Failure {
         let route = Route { partition, locality: need.locality };
         let mut silent: Vec<NodeId> = Vec::new();
-        if let Some(view) = &self.view {
+        if let Some(view) = &self.local.view {
             silent.extend(&view.replicas_on(route).serving);
         }
         // Include previous owners that may still be serving.
@@ -248,7 +250,7 @@ impl Core {
         }
         // Include bootstrapping nodes, which must receive writes too.
         if (need.is_strict || may_take_effect)
-            && let Some(view) = &self.view
+            && let Some(view) = &self.local.view
         {
             silent.extend(&view.replicas_on(route).filling);
         }

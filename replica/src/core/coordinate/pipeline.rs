@@ -13,10 +13,10 @@ mod timeouts;
 
 use std::collections::VecDeque;
 
-use crate::core::coordinate::Caller;
+use crate::core::Reservation;
 use crate::core::coordinate::read::Barrier;
-use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, TurnState};
+use crate::core::coordinate::{Caller, Coordinator, CoordinatorState, Origin};
+use crate::core::local::turn_state::TurnState;
 use crate::digest::hash_of;
 use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
@@ -43,7 +43,7 @@ pub(super) enum Source {
 
 /// A request that has not been executed or forwarded yet.
 #[derive(Debug)]
-pub(in crate::core) struct Unstarted {
+pub(super) struct Unstarted {
     pub(super) caller: Caller,
     pub(super) request: Box<Request>,
     pub(super) arrived_ms: u64,
@@ -120,14 +120,14 @@ struct PartitionPipelines {
 
 /// The pipelines of a core.
 #[derive(Debug)]
-pub(in crate::core) struct Pipelines {
+pub(super) struct Pipelines {
     by_partition: Vec<PartitionPipelines>,
     count: usize,
     /// The partitions in which a request may be able to start.
     woken: VecDeque<PartitionId>,
     /// Counts the ticks and views. A request that waits asks other nodes again once in each round.
     round: u64,
-    /// See [`Core::set_connection_mask`].
+    /// See [`Core::set_connection_mask`](crate::Core::set_connection_mask).
     connection_mask: u64,
     /// The size of the results that reads have had since the pipelines last advanced.
     pub(super) result_bytes: usize,
@@ -150,12 +150,12 @@ impl Default for Pipelines {
 
 impl Pipelines {
     #[inline]
-    pub(in crate::core) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     #[inline]
-    pub(in crate::core) fn has_woken(&self) -> bool {
+    pub(super) fn has_woken(&self) -> bool {
         !self.woken.is_empty()
     }
 
@@ -180,7 +180,7 @@ impl Pipelines {
 
     /// Returns whether a new request of this sender would have to queue behind an earlier one.
     #[inline]
-    pub(in crate::core) fn has_earlier(&self, origin: Origin, partition: PartitionId) -> bool {
+    pub(super) fn has_earlier(&self, origin: Origin, partition: PartitionId) -> bool {
         let source = self.source_of(origin);
         !self.is_empty() && self.of(partition).iter().any(|pipeline| pipeline.source == source)
     }
@@ -212,7 +212,7 @@ impl Pipelines {
 
     /// Has the partition's first requests tried again at the end of the event.
     #[inline]
-    pub(in crate::core) fn wake(&mut self, partition: PartitionId) {
+    pub(super) fn wake(&mut self, partition: PartitionId) {
         if !self.is_empty() && !self.of(partition).is_empty() {
             self.wake_later(partition);
         }
@@ -277,20 +277,19 @@ impl Pipelines {
     }
 }
 
-impl Core {
-    /// Sets the bits of a [`RequestId`](crate::RequestId) that name its connection.
-    ///
-    /// A connection's reads and writes on a partition execute in the order of their submission, so a write waits for the quorum of
-    /// an earlier read. Requests of different connections do not wait for each other. By default all count as one connection's.
-    pub fn set_connection_mask(&mut self, mask: u64) {
+impl CoordinatorState {
+    /// See [`Core::set_connection_mask`](crate::Core::set_connection_mask).
+    pub(in crate::core) fn set_connection_mask(&mut self, mask: u64) {
         self.pipelines.connection_mask = mask;
     }
+}
 
+impl Coordinator<'_> {
     #[inline]
     pub(super) fn unstarted(&mut self, turn: &TurnState<'_>, caller: Caller, request: Box<Request>) -> Unstarted {
         let arrived_ms = turn.now.mono_ms;
         let deadline_ms = arrived_ms.saturating_add(self.timeout_ms(&request));
-        let barrier = Barrier::new(self.new_ticket());
+        let barrier = Barrier::new(self.local.new_ticket());
         Unstarted {
             caller,
             request,
@@ -308,8 +307,8 @@ impl Core {
     pub(super) fn enqueue(&mut self, turn: &mut TurnState<'_>, new: Unstarted) {
         let partition = new.request.partition;
         let ticket = new.barrier.ticket;
-        let index = self.pipelines.open(new.caller.origin(), &new.request);
-        let mut all = self.pipelines.take(partition);
+        let index = self.state.pipelines.open(new.caller.origin(), &new.request);
+        let mut all = self.state.pipelines.take(partition);
         let pipeline = &mut all[index];
         pipeline.unstarted.push_back(new);
         // A request that waits for its session's events holds up no other, and neither does a report.
@@ -317,7 +316,7 @@ impl Core {
             || pipeline.unstarted[0].request.session.is_some()
             || pipeline.source == Source::Reports;
         if may_start {
-            self.pipelines.result_bytes = 0;
+            self.state.pipelines.result_bytes = 0;
             self.advance(turn, pipeline);
         }
         if let Some(last) = pipeline.unstarted.back_mut()
@@ -328,50 +327,34 @@ impl Core {
                 self.prepare_read(turn, pipeline, pipeline.unstarted.len() - 1);
             }
         }
-        self.pipelines.put_back(partition, all);
+        self.state.pipelines.put_back(partition, all);
     }
 
     /// Returns a request to its pipeline, ahead of all that came after its attempt with this ticket.
     pub(super) fn requeue(&mut self, mut again: Unstarted, ticket: Ticket) {
         let partition = again.request.partition;
-        let index = self.pipelines.open(again.caller.origin(), &again.request);
-        let pipeline = &mut self.pipelines.of_mut(partition)[index];
+        let index = self.state.pipelines.open(again.caller.origin(), &again.request);
+        let pipeline = &mut self.state.pipelines.of_mut(partition)[index];
         let place = pipeline.unstarted.partition_point(|it| it.retry_of.is_some_and(|earlier| earlier < ticket));
         again.retry_of = Some(ticket);
         pipeline.unstarted.insert(place, again);
         pipeline.released = 0;
-        self.pipelines.wake(partition);
+        self.state.pipelines.wake(partition);
     }
 
     /// Starts the requests that the current event has let through.
-    pub(in crate::core) fn advance_woken(&mut self, turn: &mut TurnState<'_>) {
-        self.pipelines.result_bytes = 0;
-        while let Some(partition) = self.pipelines.woken.pop_front() {
-            self.pipelines.by_partition[usize::from(partition.number())].is_woken = false;
-            let mut all = self.pipelines.take(partition);
+    pub(super) fn advance_woken(&mut self, turn: &mut TurnState<'_>) {
+        self.state.pipelines.result_bytes = 0;
+        while let Some(partition) = self.state.pipelines.woken.pop_front() {
+            self.state.pipelines.by_partition[usize::from(partition.number())].is_woken = false;
+            let mut all = self.state.pipelines.take(partition);
             for pipeline in &mut all {
                 self.advance(turn, pipeline);
             }
-            self.pipelines.put_back(partition, all);
-            if self.pipelines.result_bytes > RESULT_BYTES_PER_EVENT {
-                return self.pipelines.wake(partition);
+            self.state.pipelines.put_back(partition, all);
+            if self.state.pipelines.result_bytes > RESULT_BYTES_PER_EVENT {
+                return self.state.pipelines.wake(partition);
             }
         }
-    }
-
-    /// Resumes what waits for a change of the partition's copy, or for a peer's message about it.
-    #[inline]
-    pub(in crate::core) fn resume_waiters(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if !self.deferred_patches.is_empty() {
-            self.resume_patches(turn, partition);
-        }
-        self.apply_cancellations(turn, partition);
-        if !self.terms.is_idle() {
-            self.resume_votes(turn, partition);
-        }
-        if !self.pending_write_backs.is_empty() {
-            self.try_finish_write_backs(turn, partition);
-        }
-        self.pipelines.wake(partition);
     }
 }

@@ -3,19 +3,19 @@
 //!
 //! Only if this copy is partial or far behind, [`merged`] answers from the states of the key on several nodes instead.
 
-mod alone;
 mod answers;
 mod barrier;
 mod confirmation;
 mod merged;
+mod read_repair;
 mod write_back;
 
 use std::sync::Arc;
 
 use crate::context::Context;
-use crate::core::coordinate::{Brief, Caller, Task};
-use crate::core::read_budget::Reservation;
-use crate::core::{Core, Origin, RequestId, TurnState};
+use crate::core::coordinate::{Caller, Coordinator, Origin, Task};
+use crate::core::local::turn_state::TurnState;
+use crate::core::{Brief, RequestId, Reservation};
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, CELL_BYTES, Exposure, Failure, Found, Operation, Read, Request};
 use crate::partition::procedure::Procedures;
@@ -24,10 +24,10 @@ use crate::quorum::{AckLevel, Holder, Nodes, Receipt};
 use crate::store::Txn;
 
 pub(super) use barrier::{Barrier, CoordinatorClock, Passage};
-pub(in crate::core) use confirmation::Confirmations;
+pub(super) use confirmation::Confirmations;
 pub use confirmation::{Confirmation, RoundId};
 pub(super) use merged::MergedRead;
-pub(in crate::core) use write_back::WriteBack;
+pub(super) use write_back::WriteBack;
 
 /// No result in a smaller partition is worth a look-up of its size.
 const SMALL_PARTITION_BYTES: u64 = 64 * 1024;
@@ -49,7 +49,7 @@ pub(super) struct ReadQuorum {
     declined_by: Nodes,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Executes a read that has passed its barrier.
     #[inline]
     pub(super) fn execute_read(
@@ -68,13 +68,13 @@ impl Core {
         {
             return;
         }
-        let mut nodes = barrier.covered(self.me.node);
+        let mut nodes = barrier.covered(self.local.me.node);
         if need.max_count() == 1 {
             nodes.truncate(1);
         }
-        let holder = |node| Holder { node, part: self.role_of(node, task.partition), medium: AckLevel::Memory };
+        let holder = |node| Holder { node, part: self.local.role_of(node, task.partition), medium: AckLevel::Memory };
         let receipt = Receipt { holders: nodes.into_iter().map(holder).collect() };
-        let sharing = match self.clock(task.partition) {
+        let sharing = match self.local.clock(task.partition) {
             Some(clock) if need.write_back => barrier.sharing(clock),
             _ => Nodes::new(),
         };
@@ -91,20 +91,20 @@ impl Core {
     #[inline]
     fn read_plain_value(&mut self, turn: &TurnState<'_>, id: RequestId, request: &Request) -> bool {
         let Operation::Read(Read::Cells(cells)) = &request.operation else { return false };
-        let ([cell], Some(local)) = (&cells[..], self.partitions.get(request.partition)) else { return false };
-        if self.unflushed_batch_of(request.partition).is_some() {
+        let ([cell], Some(copy)) = (&cells[..], self.local.partitions.get(request.partition)) else { return false };
+        if self.local.unflushed_batch_of(request.partition).is_some() {
             return false;
         }
-        let txn = Txn::new(turn.store, &self.table);
-        let Ok(Some((kind, bytes))) = local.read_plain_value(&txn, &request.key, turn.now.wall_ms, cell) else {
+        let txn = Txn::new(turn.store, &self.local.table);
+        let Ok(Some((kind, bytes))) = copy.read_plain_value(&txn, &request.key, turn.now.wall_ms, cell) else {
             return false;
         };
         let size = CELL_BYTES + cell.name.len() + bytes.as_ref().map_or(0, Vec::len);
-        if size > local.limits.request_bytes {
+        if size > copy.limits.request_bytes {
             return false;
         }
-        self.pipelines.result_bytes += size;
-        self.briefs.push((id, Brief::of_value(kind, bytes, self.read_budget.reserve_if_large(size))));
+        self.state.pipelines.result_bytes += size;
+        self.state.briefs.push((id, Brief::of_value(kind, bytes, self.local.read_budget.reserve_if_large(size))));
         true
     }
 
@@ -121,18 +121,21 @@ impl Core {
         let Operation::Read(read) = &request.operation else { return };
         let partition = task.partition;
         if task.exposure == Exposure::Events
-            && let Some(local) = self.partitions.get(partition)
+            && let Some(copy) = self.local.partitions.get(partition)
         {
-            local.mark_observed();
+            copy.mark_observed();
         }
         let may_be_job = match read {
             Read::Cells(_) => false,
-            Read::Call(call) => self.procedures.may_become_job(&call.0),
+            Read::Call(call) => self.local.procedures.may_become_job(&call.0),
             _ => true,
         };
         // Without a budget, the read runs to its end in this turn.
-        let budget =
-            if may_be_job && self.is_readable_owner(partition) { self.record_budget(turn, partition) } else { None };
+        let budget = if may_be_job && self.local.is_readable_owner(partition) {
+            self.local.record_budget(turn, partition)
+        } else {
+            None
+        };
 
         let (failure, quorum) = match quorum {
             Some(quorum) => {
@@ -169,12 +172,12 @@ impl Core {
     ) -> Result<Found, Failure> {
         let now_ms = turn.now.wall_ms;
         // A read of named cells has no budget, and nothing to commit.
-        if let (Read::Cells(_), Some(local)) = (read, self.partitions.get(partition)) {
+        if let (Read::Cells(_), Some(copy)) = (read, self.local.partitions.get(partition)) {
             turn.is_over_budget = false;
-            return local.read(&Txn::new(turn.store, &self.table), key, read, now_ms);
+            return copy.read(&Txn::new(turn.store, &self.local.table), key, read, now_ms);
         }
         let procedure = self.prepare_procedure(turn, read);
-        self.transact_within(turn, partition, budget, |local, txn| procedure.read(local, txn, key, read, now_ms))
+        self.local.transact_within(turn, partition, budget, |copy, txn| procedure.read(copy, txn, key, read, now_ms))
     }
 
     fn answer_read(
@@ -187,8 +190,8 @@ impl Core {
     ) {
         let partition = task.partition;
         let size = found.size_bytes();
-        self.pipelines.result_bytes += size;
-        self.recent_result_bytes = size.max(self.recent_result_bytes / 2);
+        self.state.pipelines.result_bytes += size;
+        self.state.recent_result_bytes = size.max(self.state.recent_result_bytes / 2);
         // A forwarding node keeps the clock, so that a hedged read shows no less later.
         let is_forwarded = matches!(task.origin, Origin::Node(..));
         found.seen = self.session_clock(partition, task.has_session || is_forwarded);
@@ -197,7 +200,7 @@ impl Core {
         }
         if is_forwarded {
             // That node should have the deltas of all that it is shown.
-            self.bundles.send_before(partition, turn.out);
+            self.replication.bundles.send_before(partition, turn.out);
         }
         found.receipt = quorum.receipt;
         self.answer_when_durable(turn, task.origin, partition, Answer::Found(found));
@@ -205,30 +208,30 @@ impl Core {
 
     /// Returns the clock for a session's answer.
     pub(super) fn session_clock(&self, partition: PartitionId, has_session: bool) -> Option<Box<Context>> {
-        if has_session { self.clock(partition).cloned().map(Box::new) } else { None }
+        if has_session { self.local.clock(partition).cloned().map(Box::new) } else { None }
     }
 
     /// Reserves the memory that a read will need, so that the shell does not start a thousand large ones at once.
     #[inline]
     pub(super) fn reserve_for_result(&self, turn: &TurnState<'_>, request: &Request) -> Option<Reservation> {
         let Operation::Read(read) = &request.operation else { return None };
-        let local = self.partitions.get(request.partition)?;
-        if local.bytes().is_some_and(|bytes| bytes < SMALL_PARTITION_BYTES) {
+        let copy = self.local.partitions.get(request.partition)?;
+        if copy.bytes().is_some_and(|bytes| bytes < SMALL_PARTITION_BYTES) {
             return None;
         }
         let bytes = match read {
-            Read::Cells(cells) => local.stored_bytes(&Txn::new(turn.store, &self.table), &request.key, cells),
+            Read::Cells(cells) => copy.stored_bytes(&Txn::new(turn.store, &self.local.table), &request.key, cells),
             Read::Summary => 0,
             // Only executing it would tell.
-            _ => self.recent_result_bytes,
+            _ => self.state.recent_result_bytes,
         };
-        self.read_budget.reserve_if_large(bytes)
+        self.local.read_budget.reserve_if_large(bytes)
     }
 
     /// Prepares the read's procedure call, if it has one.
     pub(super) fn prepare_procedure(&mut self, turn: &TurnState<'_>, read: &Read) -> ReadProcedure {
         let Read::Call(call) = read else { return ReadProcedure(None) };
-        ReadProcedure(Some((call.clone(), Arc::clone(&self.procedures), self.read_env(turn.now.wall_ms))))
+        ReadProcedure(Some((call.clone(), Arc::clone(&self.local.procedures), self.local.read_env(turn.now.wall_ms))))
     }
 }
 
@@ -239,14 +242,14 @@ impl ReadProcedure {
     /// Reads a key, and adds the procedure's reply.
     pub(super) fn read(
         &self,
-        local: &mut Partition,
+        copy: &mut Partition,
         txn: &mut Txn<'_>,
         key: &[u8],
         read: &Read,
         now_ms: u64,
     ) -> Result<Found, Failure> {
-        let found = local.read(txn, key, read, now_ms)?;
-        self.run(local, txn, found)
+        let found = copy.read(txn, key, read, now_ms)?;
+        self.run(copy, txn, found)
     }
 
     fn run(&self, partition: &mut Partition, txn: &mut Txn<'_>, found: Found) -> Result<Found, Failure> {

@@ -9,10 +9,11 @@ mod sent;
 
 use std::sync::Arc;
 
+use crate::core::RetryPolicy;
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
-use crate::core::coordinate::{Awaited, Caller, PendingRequest};
-use crate::core::{Core, Origin, RetryPolicy, TurnState};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{Dot, NodeId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -20,34 +21,34 @@ use crate::message::handover::Attempt;
 use crate::operation::{Operation, Request, Write};
 use crate::quorum::Locality;
 
-pub(in crate::core) use attempts::Attempts;
-pub(in crate::core) use sent::SentWrites;
+pub(super) use attempts::Attempts;
+pub(super) use sent::SentWrites;
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns the retry policy for a write that is about to be forwarded.
     pub(super) fn retry_policy(&self, origin: Origin, request: &Request) -> RetryPolicy {
         let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else {
             return RetryPolicy::Never;
         };
         let is_only_copy = |view: &Arc<View>| view.replicas_on(request.route()).serving.len() == 1;
-        let policy = match self.settings.repeats_writes {
+        let policy = match self.local.settings.repeats_writes {
             // A cancelled attempt does no harm, whatever has become of its node.
-            RetryPolicy::IfEnded if self.handovers.is_enabled => RetryPolicy::IfGone,
+            RetryPolicy::IfEnded if self.state.handovers.is_enabled => RetryPolicy::IfGone,
             policy => policy,
         };
         let can_retry = match (policy, write) {
             (RetryPolicy::Never, _) => false,
-            (_, Write::Call(call)) if self.procedures.is_harmless_twice(&call.0) => return RetryPolicy::IfGone,
-            _ if self.procedures.forbids_retry(request) => false,
+            (_, Write::Call(call)) if self.local.procedures.is_harmless_twice(&call.0) => return RetryPolicy::IfGone,
+            _ if self.local.procedures.forbids_retry(request) => false,
             // A large delta may reach that node's disk before it is sent.
             (RetryPolicy::IfEnded, _) if write.size_bytes() as u64 >= LARGE_DELTA_BYTES => false,
             // So may a delta that waits for a batch to another zone.
             (RetryPolicy::IfEnded, _)
-                if request.quorum.locality == Locality::Zone && self.view.iter().any(is_only_copy) =>
+                if request.quorum.locality == Locality::Zone && self.local.view.iter().any(is_only_copy) =>
             {
                 false
             }
-            (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
+            (_, Write::Call(call)) => self.local.procedures.may_be_repeated(&call.0),
             _ => write.may_be_repeated(),
         };
         if can_retry { policy } else { RetryPolicy::Never }
@@ -57,7 +58,7 @@ impl Core {
     /// have answered a non-retryable write.
     pub(in crate::core) fn on_node_exit(&mut self, turn: &mut TurnState<'_>, node: NodeId) {
         self.promote_all(turn);
-        for pending in self.pending_requests.values_mut() {
+        for pending in self.state.pending_requests.values_mut() {
             if let Awaited::Forwarded { to, write, retry_on_exit: if_ended @ Some(_), .. } = &mut pending.awaited
                 && *to == node
             {
@@ -65,9 +66,9 @@ impl Core {
             }
         }
         let in_doubt = self.connections_in_doubt();
-        for pending in self.pending_requests.values_mut() {
+        for pending in self.state.pending_requests.values_mut() {
             if let Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } = &mut pending.awaited
-                && !in_doubt.contains(&(pending.partition, self.pipelines.source_of(pending.origin)))
+                && !in_doubt.contains(&(pending.partition, self.state.pipelines.source_of(pending.origin)))
             {
                 *until_ms = turn.now.mono_ms;
             }
@@ -77,27 +78,27 @@ impl Core {
 
     /// Returns the least time for the first retry of a request with the default timeout. Noticing a silent node takes most of that.
     pub(super) fn retry_timeout_ms(&self) -> u64 {
-        self.settings.timeout_ms / 4 * 3
+        self.local.settings.timeout_ms / 4 * 3
     }
 
     /// Returns whether a write to the key of a forwarded read was sent behind it on its connection.
     pub(super) fn is_overtaken(&self, ticket: Ticket, read: &Request) -> bool {
-        let pipeline = self.pipelines.with_read(read.partition, ticket);
+        let pipeline = self.state.pipelines.with_read(read.partition, ticket);
         pipeline.is_some_and(|pipeline| pipeline.writes_after(ticket, &read.key).next().is_some())
     }
 
     /// Returns the first event that such a write can have made, unless one is known to have been executed.
     fn first_event_after(&self, ticket: Ticket, read: &Request) -> Option<Dot> {
-        let pipeline = self.pipelines.with_read(read.partition, ticket)?;
+        let pipeline = self.state.pipelines.with_read(read.partition, ticket)?;
         let later = || pipeline.writes_after(ticket, &read.key);
-        let are_unanswered = later().all(|write| self.awaits_result(write.ticket));
-        if are_unanswered && self.handovers.is_enabled { later().next()?.first_event } else { None }
+        let are_unanswered = later().all(|write| self.state.awaits_result(write.ticket));
+        if are_unanswered && self.state.handovers.is_enabled { later().next()?.first_event } else { None }
     }
 
     /// Queues an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
     pub(super) fn retry_or_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
         let PendingRequest { origin, deadline_ms, partition, .. } = pending;
-        self.pipelines.wake(partition);
+        self.state.pipelines.wake(partition);
         let Some(request) = self.take_for_retry(turn, ticket, &mut pending) else {
             return self.give_up(turn, ticket, pending);
         };
@@ -123,7 +124,7 @@ impl Core {
                     return None;
                 }
                 let first = self.first_event_after(ticket, request)?;
-                self.attempts.history_mut(pending.origin).must_not_see.get_or_insert(first);
+                self.state.attempts.history_mut(pending.origin).must_not_see.get_or_insert(first);
             }
             return read.take();
         }
@@ -131,11 +132,11 @@ impl Core {
         if self.is_write_overtaken(pending.partition, ticket) {
             return None;
         }
-        if self.has_reads(&request) && !self.attempts.is_retry(pending.origin) {
+        if self.has_reads(&request) && !self.state.attempts.is_retry(pending.origin) {
             let first = self.first_event_of(pending.partition, ticket)?;
-            self.attempts.history_mut(pending.origin).must_not_see = Some(first);
+            self.state.attempts.history_mut(pending.origin).must_not_see = Some(first);
         }
-        let attempt = Attempt { sender: self.me.node, ticket, receiver: *to };
+        let attempt = Attempt { sender: self.local.me.node, ticket, receiver: *to };
         self.abandon(turn, pending.origin, pending.partition, attempt);
         Some(request)
     }
@@ -144,7 +145,7 @@ impl Core {
         // Another owner can still confirm its answer.
         if let Awaited::Forwarded { unflushed: Some(_), grace_until_ms, .. } = &mut pending.awaited {
             *grace_until_ms = Some(pending.deadline_ms);
-            self.pending_requests.insert(ticket, pending);
+            self.state.pending_requests.insert(ticket, pending);
         } else {
             self.cancel_and_fail(turn, ticket, pending);
         }
@@ -153,9 +154,13 @@ impl Core {
     /// Fails a request. If it is a forwarded write that has yet to run, it will replace nothing that its client writes next.
     pub(super) fn cancel_and_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, pending: PendingRequest) {
         if let Awaited::Forwarded { to, read: None, .. } = pending.awaited
-            && self.handovers.is_enabled
+            && self.state.handovers.is_enabled
         {
-            self.request_cancellation(turn, pending.route(), Attempt { sender: self.me.node, ticket, receiver: to });
+            self.request_cancellation(
+                turn,
+                pending.route(),
+                Attempt { sender: self.local.me.node, ticket, receiver: to },
+            );
         }
         self.finish_without_quorum(turn, pending);
     }

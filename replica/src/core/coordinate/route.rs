@@ -1,15 +1,16 @@
 //! Routing: executes a request on this node, or forwards it to another.
 //!
-//! The coordinator of a partition is its first reachable owner that is not passed over. Every request arrives at [`Core::on_request`]. When its turn
-//! has come, [`Core::next_hop`] chooses its node, and [`forward`] sends it there.
+//! The coordinator of a partition is its first reachable owner that is not passed over. Every request arrives at [`Coordinator::on_request`]. When its turn
+//! has come, [`Coordinator::next_hop`] chooses its node, and [`forward`] sends it there.
 
 mod changes;
 mod forward;
 
 use crate::context::Context;
-use crate::core::coordinate::Caller;
 use crate::core::coordinate::pipeline::Unstarted;
-use crate::core::{Core, Event, Origin, TICK_MS, TurnState};
+use crate::core::coordinate::{Caller, Coordinator, Origin};
+use crate::core::local::turn_state::TurnState;
+use crate::core::{Event, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::layout::detours::Detour;
@@ -17,7 +18,7 @@ use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, Route};
 
-pub(in crate::core) use changes::OldRoute;
+pub(super) use changes::OldRoute;
 pub(super) use forward::Hop;
 
 /// The node that takes a request next.
@@ -41,7 +42,7 @@ pub(super) fn with_time_left(turn: &TurnState<'_>, mut request: Request, deadlin
     request
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Handles a request of a client or of another node. An owner that forwards a read sends its `clock` along.
     #[inline]
     pub(in crate::core) fn on_request(
@@ -53,25 +54,25 @@ impl Core {
     ) {
         let origin = caller.origin();
         let partition = request.partition;
-        if self.key_guard.0.is_some()
+        if self.local.key_guard.0.is_some()
             && request.uses_its_key()
-            && let Err(why) = self.key_guard.check(&request.key, partition)
+            && let Err(why) = self.local.key_guard.check(&request.key, partition)
         {
             return turn.out.push(origin.fail(Failure::Application(why.into_bytes().into())));
         }
-        if !self.pipelines.has_earlier(origin, partition) {
+        if !self.state.pipelines.has_earlier(origin, partition) {
             let Some(ordinary) = self.try_fast(turn, caller, request) else { return };
             request = ordinary;
         }
         self.normalize_locality(&mut request);
-        if self.jobs.is_busy(partition) {
+        if self.local.jobs.is_busy(partition) {
             let event = match origin {
                 Origin::Client(id) => Event::Client(id, *request),
                 Origin::Node(from, ticket, _) => Event::Peer(from, Message::Forward(ticket, *request)),
             };
-            return self.jobs.queue_event(partition, event, turn.now);
+            return self.local.jobs.queue_event(partition, event, turn.now);
         }
-        if self.view.is_none() {
+        if self.local.view.is_none() {
             return turn.out.push(origin.fail(Failure::NotAnOwner));
         }
         if matches!(request.operation, Operation::Entropy) {
@@ -80,7 +81,7 @@ impl Core {
         let mut new = self.unstarted(turn, caller, request);
         // That clock has not waited for a flush, which a write-back read would need.
         if let (Origin::Node(from, ..), Some(clock)) = (origin, clock)
-            && self.role_of(from, partition) == Part::Owner
+            && self.local.role_of(from, partition) == Part::Owner
             && !new.request.quorum.write_back
             && new.request.quorum.need(2).max_count() > 1
         {
@@ -106,7 +107,7 @@ impl Core {
         let Some(mut to) = view.first_hop(route) else {
             return NextHop::None(no_coordinator(view, route.partition));
         };
-        if to == self.me.node {
+        if to == self.local.me.node {
             let Some(substitute) = self.substitute_coordinator(request) else { return NextHop::Here };
             to = substitute;
         }
@@ -116,7 +117,7 @@ impl Core {
     /// Routes a client's request that is neither a read nor a write, such as a scan.
     fn next_hop_of_unkeyed(&self, view: &View, request: &Request) -> NextHop {
         let Route { partition, locality } = request.route();
-        let me = self.me.node;
+        let me = self.local.me.node;
         let Some(coordinator) = view.coordinator_for(partition, locality) else {
             return NextHop::None(no_coordinator(view, partition));
         };
@@ -128,7 +129,7 @@ impl Core {
             && let Some(substitute) = self.substitute_coordinator(request)
         {
             NextHop::Node(substitute, Hop::Direct)
-        } else if may_answer && self.can_be_read(partition) {
+        } else if may_answer && self.local.can_be_read(partition) {
             NextHop::Here
         } else if coordinator != me {
             NextHop::Node(coordinator, Hop::Direct)
@@ -147,9 +148,9 @@ impl Core {
         ticket: Ticket,
         request: Request,
     ) {
-        if let Some(view) = &self.view
+        if let Some(view) = &self.local.view
             && let Some(to) = view.first_hop(request.route())
-            && to != self.me.node
+            && to != self.local.me.node
         {
             self.forward(turn, Origin::Node(from, ticket, request.partition), to, request);
         } else {
@@ -180,7 +181,7 @@ impl Core {
             }
         }
         // A node with a partial copy must not answer a request about the whole partition.
-        if coordinates && (request.is_keyed() || self.can_be_read(request.partition)) {
+        if coordinates && (request.is_keyed() || self.local.can_be_read(request.partition)) {
             NextHop::Here
         } else {
             NextHop::None(Failure::NotAnOwner)
@@ -189,29 +190,31 @@ impl Core {
 
     #[inline]
     pub(super) fn has_stepped_aside(&self) -> bool {
-        self.view.as_ref().is_some_and(|view| view.has_stepped_aside(self.me.node))
+        self.local.view.as_ref().is_some_and(|view| view.has_stepped_aside(self.local.me.node))
     }
 
     /// Returns whether this node is an owner, or a stand-in for a read or write that can reach no owner.
     fn may_coordinate(&self, request: &Request) -> bool {
-        let Some(view) = &self.view else { return false };
+        let Some(view) = &self.local.view else { return false };
         let partition = request.partition;
-        if view.replicas(partition).serving.contains(&self.me.node) {
+        if view.replicas(partition).serving.contains(&self.local.me.node) {
             return true;
         }
-        request.is_keyed() && view.coordinator(partition).is_none() && view.stand_ins(partition).contains(&self.me.node)
+        request.is_keyed()
+            && view.coordinator(partition).is_none()
+            && view.stand_ins(partition).contains(&self.local.me.node)
     }
 
     /// Returns the node that this one would ask itself, unless that is the sender or this node.
     fn relay_target(&self, route: Route, from: NodeId) -> Option<NodeId> {
-        let to = self.view.as_ref()?.first_hop(route)?;
-        if to == from || to == self.me.node { None } else { Some(to) }
+        let to = self.local.view.as_ref()?.first_hop(route)?;
+        if to == from || to == self.local.me.node { None } else { Some(to) }
     }
 
     /// Returns a reachable owner that ranks between the sender and this node, where the sender is the coordinator. One that has just
     /// started meets the owners one by one, and would otherwise have two deputies.
     pub(super) fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
-        let view = self.view.as_ref()?;
+        let view = self.local.view.as_ref()?;
         let is_eligible = |node: &NodeId| view.alive.contains(node) && !view.is_passed_over(*node);
         let mut reachable = view.replicas_on(route).serving.iter().copied().filter(is_eligible);
         let first = reachable.next()?;
@@ -219,13 +222,15 @@ impl Core {
             return None;
         }
         let second = reachable.next()?;
-        let ranks_later = reachable.any(|node| node == self.me.node);
+        let ranks_later = reachable.any(|node| node == self.local.me.node);
         if ranks_later { Some(second) } else { None }
     }
 
     /// In a cluster of one zone, the two localities are the same.
     fn normalize_locality(&self, request: &mut Request) {
-        if request.quorum.locality != Locality::Cluster && !self.view.as_ref().is_some_and(|view| view.has_zones()) {
+        if request.quorum.locality != Locality::Cluster
+            && !self.local.view.as_ref().is_some_and(|view| view.has_zones())
+        {
             request.quorum.locality = Locality::Cluster;
         }
     }
@@ -238,49 +243,49 @@ impl Core {
             return None;
         }
         let route = request.route();
-        if self.partitions_without_hint_room.contains(&route.partition) {
+        if self.ownership.lacks_hint_room(route.partition) {
             return self.next_stand_in(route.partition);
         }
-        if !self.is_leaving && !self.was_away_from(route) && self.can_be_read(route.partition) {
+        if !self.state.is_leaving && !self.was_away_from(route) && self.local.can_be_read(route.partition) {
             return None;
         }
-        if self.can_be_read(route.partition) {
-            let view = self.view.as_ref()?;
-            self.next_owner(route, self.me.node).filter(|node| !view.is_passed_over(*node))
+        if self.local.can_be_read(route.partition) {
+            let view = self.local.view.as_ref()?;
+            self.next_owner(route, self.local.me.node).filter(|node| !view.is_passed_over(*node))
         } else {
-            self.next_owner_anywhere(route, self.me.node)
+            self.next_owner_anywhere(route, self.local.me.node)
         }
     }
 
     /// Returns whether this node's copy may be stale for requests on this route, after an absence.
     fn was_away_from(&self, route: Route) -> bool {
-        let Some(local) = self.partitions.get(route.partition) else { return false };
-        if !local.catch_up.may_be_stale {
+        let Some(copy) = self.local.partitions.get(route.partition) else { return false };
+        if !copy.catch_up.may_be_stale {
             return false;
         }
         // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
-        if local.catch_up.resumed_at_ms.is_some() || route.locality == Locality::Cluster {
+        if copy.catch_up.resumed_at_ms.is_some() || route.locality == Locality::Cluster {
             return true;
         }
-        self.view.as_ref().is_none_or(|view| view.has_majority(route.partition, Locality::Cluster))
+        self.local.view.as_ref().is_none_or(|view| view.has_majority(route.partition, Locality::Cluster))
     }
 
     /// Returns the first reachable owner past `after` in the preference list, other than this node. It may be the
     /// sender of the request: that way a single node writes, whichever node is asked.
     fn next_owner(&self, route: Route, after: NodeId) -> Option<NodeId> {
-        let view = self.view.as_ref()?;
+        let view = self.local.view.as_ref()?;
         let owners = view.replicas_on(route).serving.iter().copied();
         let later_owners = owners.skip_while(|node| *node != after).skip(1);
-        let reachable = later_owners.filter(|node| *node != self.me.node && view.alive.contains(node));
+        let reachable = later_owners.filter(|node| *node != self.local.me.node && view.alive.contains(node));
         reachable.min_by_key(|node| view.is_passed_over(*node))
     }
 
-    /// As [`Core::next_owner`]. After the last owner of a zone comes the first reachable one of another.
+    /// As [`Coordinator::next_owner`]. After the last owner of a zone comes the first reachable one of another.
     fn next_owner_anywhere(&self, route: Route, after: NodeId) -> Option<NodeId> {
         if let Some(next) = self.next_owner(route, after) {
             return Some(next);
         }
-        let view = self.view.as_ref()?;
+        let view = self.local.view.as_ref()?;
         let on_route = view.replicas_on(route);
         if !on_route.contains(after) {
             return None;
@@ -300,12 +305,12 @@ impl Core {
     ) {
         let partition = request.partition;
         let next = match failure {
-            Failure::NotAnOwner | Failure::NoQuorum { .. } if self.can_be_read(partition) => None,
+            Failure::NotAnOwner | Failure::NoQuorum { .. } if self.local.can_be_read(partition) => None,
             Failure::Store(_) | Failure::NotAnOwner | Failure::NoQuorum { .. } => {
                 self.fallback_owner(origin, request.route())
             }
             Failure::StandInFull { .. } => {
-                self.partitions_without_hint_room.insert(partition);
+                self.ownership.note_no_hint_room(partition);
                 self.substitute_coordinator(&request)
             }
             _ => None,
@@ -313,27 +318,27 @@ impl Core {
         let Some(next) = next else { return turn.out.push(origin.fail(failure)) };
         if matches!(failure, Failure::Store(_)) {
             // The scrub finds the damage and starts its repair.
-            self.start_scrub();
+            self.anti_entropy.start_scrub();
         }
         self.forward(turn, origin, next, request);
     }
 
     /// Returns the owner that takes a request which this node's copy cannot serve.
     fn fallback_owner(&self, origin: Origin, route: Route) -> Option<NodeId> {
-        if let Some(next) = self.next_owner_anywhere(route, self.me.node) {
+        if let Some(next) = self.next_owner_anywhere(route, self.local.me.node) {
             return Some(next);
         }
         // Only a local client's request may also go to an owner earlier in the preference list.
         if !matches!(origin, Origin::Client(_)) {
             return None;
         }
-        let first = self.view.as_ref()?.coordinator(route.partition)?;
-        if first == self.me.node { None } else { Some(first) }
+        let first = self.local.view.as_ref()?.coordinator(route.partition)?;
+        if first == self.local.me.node { None } else { Some(first) }
     }
 
     /// Returns the stand-in after this node.
     fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
-        self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
+        self.local.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.local.me.node).nth(1)
     }
 }
 

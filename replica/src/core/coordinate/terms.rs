@@ -16,8 +16,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use self::votes::Voter;
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
-use crate::core::{Action, Core, TurnState};
+
+use crate::core::Action;
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::term::{Ballot, Promise, TermBody, TermMessage};
 use crate::message::{Message, Ticket};
@@ -38,9 +40,9 @@ struct Term {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Terms {
+pub(super) struct Terms {
     own: BTreeMap<Route, Term>,
-    pub(in crate::core) voter: Voter,
+    pub(super) voter: Voter,
 }
 
 impl Terms {
@@ -50,7 +52,7 @@ impl Terms {
     }
 
     /// Ends this node's terms of a partition. The next call begins another.
-    pub(in crate::core) fn end(&mut self, partition: PartitionId) {
+    pub(super) fn end(&mut self, partition: PartitionId) {
         for route in routes_of(partition) {
             self.own.remove(&route);
         }
@@ -72,36 +74,39 @@ fn send(to: NodeId, route: Route, body: TermBody) -> Action {
     Action::Send(to, Message::Term(route.partition, Box::new(message)))
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns the quorum of a request that needs a term: at least a majority.
     pub(super) fn term_quorum(&self, request: &Request) -> Option<QuorumCounts> {
         let Operation::Write(Write::Call(call)) = &request.operation else { return None };
-        if request.quorum.kind != QuorumKind::Strict || self.is_only_node || !self.procedures.needs_term(&call.0) {
+        if request.quorum.kind != QuorumKind::Strict
+            || self.local.is_only_node
+            || !self.local.procedures.needs_term(&call.0)
+        {
             return None;
         }
-        let majority = self.view.as_ref()?.replicas_on(request.route()).majority_with_lost();
+        let majority = self.local.view.as_ref()?.replicas_on(request.route()).majority_with_lost();
         Some(Quorum { nodes: request.quorum.nodes.max(Some(majority)), ..request.quorum }.need(majority))
     }
 
     /// Returns this node's term, unless it has stored a value of a later one. Its writes could replace that value, and would rank below it.
     fn current_term(&self, route: Route) -> Option<&Term> {
-        let latest = self.partitions.get(route.partition)?.latest_term;
-        self.terms.own.get(&route).filter(|term| term.number >= latest || route.locality == Locality::Zone)
+        let latest = self.local.partitions.get(route.partition)?.latest_term;
+        self.state.terms.own.get(&route).filter(|term| term.number >= latest || route.locality == Locality::Zone)
     }
 
     /// Iterates over the other replicas whose votes count for a call that is executed now.
     fn voters(&self, route: Route) -> impl Iterator<Item = (NodeId, &Promise)> {
         let promises = self.current_term(route).into_iter().flat_map(|term| &term.promises);
-        let clock = self.clock(route.partition);
+        let clock = self.local.clock(route.partition);
         promises
             .map(|(node, promise)| (*node, promise))
             .filter(move |(_, promise)| clock.is_some_and(|clock| clock.has_all_of(&promise.clock)))
     }
 
     pub(super) fn has_promises(&self, route: Route, need: QuorumCounts) -> bool {
-        let Some(view) = self.view.as_ref().filter(|_| self.current_term(route).is_some()) else { return false };
+        let Some(view) = self.local.view.as_ref().filter(|_| self.current_term(route).is_some()) else { return false };
         let replicas = view.replicas_on(route);
-        let mut owners = Receipt::read_by(self.me.node);
+        let mut owners = Receipt::read_by(self.local.me.node);
         let mut bootstrapping = Vec::new();
         // Only the owners that have promised can vote, so a call waits for the promises of healthy ones.
         let is_healthy =
@@ -125,18 +130,20 @@ impl Core {
         if self.current_term(route).is_none() {
             // The time keeps the numbers rising where all owners are new.
             let number = turn.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
-            self.give_promise(turn, route, self.me.node, number);
-            self.terms
+            self.give_promise(turn, route, self.local.me.node, number);
+            self.state
+                .terms
                 .own
                 .insert(route, Term { number, promises: BTreeMap::new(), next_prepare_ms: 0, last_call: None });
         }
-        let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
+        let (Some(view), Some(term)) = (&self.local.view, self.state.terms.own.get_mut(&route)) else { return };
         if turn.now.mono_ms < term.next_prepare_ms {
             return;
         }
         term.next_prepare_ms = turn.now.mono_ms + PREPARE_AGAIN_MS;
         let number = term.number;
-        let others = view.replicas_on(route).all().filter(|node| *node != self.me.node && view.alive.contains(node));
+        let others =
+            view.replicas_on(route).all().filter(|node| *node != self.local.me.node && view.alive.contains(node));
         let clocks: Vec<_> = others.map(|node| (node, term.promises.get(&node).map(|it| it.clock.clone()))).collect();
         for (node, clock) in clocks {
             match clock {
@@ -158,16 +165,22 @@ impl Core {
             TermBody::Prepare(term) => self.on_prepare(turn, from, route, term),
             TermBody::Promise(promise) => self.on_promise(turn, from, route, promise),
             TermBody::Refuse { term, latest } => {
-                self.terms.voter.note_term(partition, latest);
-                if self.terms.own.get(&route).is_some_and(|own| own.number == term) {
-                    self.terms.own.remove(&route);
+                self.state.terms.voter.note_term(partition, latest);
+                if self.state.terms.own.get(&route).is_some_and(|own| own.number == term) {
+                    self.state.terms.own.remove(&route);
                 }
             }
             TermBody::Ballot(ballot) => self.on_ballot(turn, from, route, ballot),
             TermBody::Revoked { ticket, promise } => {
-                if self.terms.own.get(&route).and_then(|own| own.promises.get(&from)).is_some_and(|it| it.id == promise)
+                if self
+                    .state
+                    .terms
+                    .own
+                    .get(&route)
+                    .and_then(|own| own.promises.get(&from))
+                    .is_some_and(|it| it.id == promise)
                 {
-                    self.terms.own.remove(&route);
+                    self.state.terms.own.remove(&route);
                 }
                 self.on_declined(turn, from, ticket);
             }
@@ -175,7 +188,7 @@ impl Core {
     }
 
     fn on_promise(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, promise: Promise) {
-        let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
+        let (Some(view), Some(term)) = (&self.local.view, self.state.terms.own.get_mut(&route)) else { return };
         // Under another layout, or without its copy, an owner may lack what it has voted for.
         let has_its_votes = promise.placement == view.placement
             && (promise.is_serving || !view.replicas_on(route).serving.contains(&from));
@@ -195,30 +208,30 @@ impl Core {
         last_event: Option<Dot>,
     ) {
         let route = task.route();
-        let ticket = self.new_ticket();
-        if let Some(term) = self.terms.own.get_mut(&route) {
+        let ticket = self.local.new_ticket();
+        if let Some(term) = self.state.terms.own.get_mut(&route) {
             term.last_call = Some(ticket);
         }
         let mut declined_by = self.write_recipients(task).into_vec();
         for (node, promise) in self.voters(route) {
             // A reply that changes nothing may still show a write that only this node has.
-            let needs = match (last_event, self.clock(route.partition)) {
+            let needs = match (last_event, self.local.clock(route.partition)) {
                 (None, Some(clock)) if promise.is_serving => clock.clone(),
                 _ => last_event.into_iter().collect(),
             };
             turn.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, needs })));
             declined_by.retain(|other| *other != node);
         }
-        let reservation = self.read_budget.reserve_if_large(written.said.0.len());
+        let reservation = self.local.read_budget.reserve_if_large(written.said.0.len());
         let pending = task.into_pending(turn, Awaited::Write(Box::new(written)));
-        self.pending_requests.insert(ticket, PendingRequest { reservation, declined_by, ..pending });
-        self.vote(turn, route.partition, self.me.node, ticket);
+        self.state.pending_requests.insert(ticket, PendingRequest { reservation, declined_by, ..pending });
+        self.vote(turn, route.partition, self.local.me.node, ticket);
     }
 
     /// Returns whether a call of this node's term has no result yet.
     pub(super) fn awaits_votes(&self, route: Route) -> bool {
-        let last_call = self.terms.own.get(&route).and_then(|term| term.last_call);
-        last_call.is_some_and(|ticket| self.pending_requests.contains_key(&ticket))
+        let last_call = self.state.terms.own.get(&route).and_then(|term| term.last_call);
+        last_call.is_some_and(|ticket| self.state.pending_requests.contains_key(&ticket))
     }
 
     /// Casts the votes whose events have arrived.
@@ -229,7 +242,7 @@ impl Core {
     }
 
     pub(super) fn failure_without_term(&self, task: Task) -> Failure {
-        let answered = [self.me.node].into_iter().chain(self.voters(task.route()).map(|(node, _)| node));
+        let answered = [self.local.me.node].into_iter().chain(self.voters(task.route()).map(|(node, _)| node));
         self.no_quorum(task.partition, task.required_quorum, answered.collect(), false)
     }
 }

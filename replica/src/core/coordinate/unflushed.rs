@@ -4,11 +4,12 @@
 //! So the answer survives a coordinator whose disk hangs, or that fails after it has executed the connection's next write.
 
 use crate::context::Context;
-use crate::core::coordinate::Awaited;
+use crate::core::TICK_MS;
 use crate::core::coordinate::handover::send;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
-use crate::core::durability::WaitFor;
-use crate::core::{Core, Origin, TICK_MS, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, Origin};
+use crate::core::local::durability::WaitFor;
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -26,7 +27,7 @@ pub(super) struct UnflushedAnswer {
     own_batch: Option<BatchSeq>,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Answers a request once the partition's writes are as durable as this node promises.
     pub(super) fn answer_when_durable(
         &mut self,
@@ -35,18 +36,18 @@ impl Core {
         partition: PartitionId,
         answer: Answer,
     ) {
-        let until = WaitFor::Promised(self.last_batch_of(partition));
+        let until = WaitFor::Promised(self.local.last_batch_of(partition));
         if let Origin::Node(to, ticket, _) = origin
-            && self.handovers.is_enabled
-            && self.awaited_batch(until).is_some()
+            && self.state.handovers.is_enabled
+            && self.local.awaited_batch(until).is_some()
             && keeps_its_place(&answer)
-            && let Some(clock) = self.clock(partition).cloned()
+            && let Some(clock) = self.local.clock(partition).cloned()
         {
             let answer = Box::new(answer.into_wire_form());
             turn.out.push(send(to, partition, Handover::Unflushed { ticket, answer, clock }));
-            self.emit_after(turn, until, send(to, partition, Handover::Durable(ticket)));
+            self.local.emit_after(turn, until, send(to, partition, Handover::Durable(ticket)));
         } else {
-            self.emit_after(turn, until, origin.answer(answer));
+            self.local.emit_after(turn, until, origin.answer(answer));
         }
     }
 
@@ -59,7 +60,7 @@ impl Core {
         clock: Context,
     ) {
         self.promote(turn, ticket);
-        if let Some(pending) = self.pending_requests.get_mut(&ticket)
+        if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
             && let Awaited::Forwarded { to, unflushed, .. } = &mut pending.awaited
             && *to == from
         {
@@ -69,7 +70,7 @@ impl Core {
     }
 
     pub(super) fn on_durable(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        if let Some(pending) = self.pending_requests.get_mut(&ticket)
+        if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
             && let Awaited::Forwarded { to, unflushed, .. } = &mut pending.awaited
             && let Some(unflushed) = unflushed.take()
         {
@@ -86,22 +87,22 @@ impl Core {
         ticket: Ticket,
         events: &Context,
     ) {
-        if self.clock(partition).is_some_and(|clock| clock.has_all_of(events)) {
-            let until = WaitFor::Promised(self.last_batch_of(partition));
-            self.emit_after(turn, until, send(from, partition, Handover::Durable(ticket)));
+        if self.local.clock(partition).is_some_and(|clock| clock.has_all_of(events)) {
+            let until = WaitFor::Promised(self.local.last_batch_of(partition));
+            self.local.emit_after(turn, until, send(from, partition, Handover::Durable(ticket)));
         }
     }
 
     /// Turns to all owners for the answers whose coordinator is slow to flush.
     pub(super) fn watch_unflushed(&mut self, turn: &mut TurnState<'_>, view: &View) {
         let mut stored_here = Vec::new();
-        for (&ticket, pending) in &mut self.pending_requests {
+        for (&ticket, pending) in &mut self.state.pending_requests {
             let Awaited::Forwarded { unflushed: Some(unflushed), .. } = &mut pending.awaited else { continue };
             let partition = pending.partition;
-            if let Some(local) = self.partitions.get(partition)
-                && local.clock().has_all_of(&unflushed.clock)
+            if let Some(copy) = self.local.partitions.get(partition)
+                && copy.clock().has_all_of(&unflushed.clock)
             {
-                stored_here.push((ticket, *unflushed.own_batch.get_or_insert(local.last_batch)));
+                stored_here.push((ticket, *unflushed.own_batch.get_or_insert(copy.last_batch)));
             } else if turn.now.mono_ms >= unflushed.arrived_ms + TICK_MS / 2 {
                 for node in view.replicas(partition).serving.iter().filter(|node| **node != view.me) {
                     let clock = unflushed.clock.clone();
@@ -110,7 +111,7 @@ impl Core {
             }
         }
         for (ticket, batch) in stored_here {
-            if self.awaited_batch(WaitFor::Promised(batch)).is_none() {
+            if self.local.awaited_batch(WaitFor::Promised(batch)).is_none() {
                 self.on_durable(turn, ticket);
             }
         }

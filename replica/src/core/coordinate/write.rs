@@ -1,11 +1,11 @@
 //! Write coordination: applies a write, sends its delta to all replicas and stand-ins, and waits for a quorum.
 //!
-//! 1. [`Core::coordinate_write`] applies the write to this node's copy. The changes that it makes are its delta.
-//! 2. [`Core::replicate`] sends the delta, without waiting for this node's disk.
-//! 3. Each recipient merges the delta and acknowledges it (`core/replicate.rs`). This node acknowledges too.
+//! 1. [`Coordinator::coordinate_write`] applies the write to this node's copy. The changes that it makes are its delta.
+//! 2. [`Coordinator::replicate`] sends the delta, without waiting for this node's disk.
+//! 3. Each recipient merges the delta and acknowledges it (`core/receive/deltas.rs`). This node acknowledges too.
 //!    For a write in a term, they vote instead.
 //! 4. [`acks`] receives the acknowledgements, and answers at the quorum. That happens on this node, or on the owner that
-//!    forwarded the write ([`Core::forwarder_quorum`]).
+//!    forwarded the write ([`Coordinator::forwarder_quorum`]).
 //!
 //! A write that misses its quorum is not undone.
 
@@ -14,10 +14,11 @@ mod acks;
 use std::sync::Arc;
 
 use crate::context::MAX_RUN_EVENTS;
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
-use crate::core::durability::WaitFor;
-use crate::core::replicate::{Ack, estimated_bytes};
-use crate::core::{Action, Core, Origin, TurnState};
+use crate::core::Action;
+use crate::core::coordinate::{Awaited, Coordinator, Origin, PendingRequest, Task};
+use crate::core::local::durability::WaitFor;
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::deltas::{Ack, estimated_bytes};
 use crate::id::{Dot, PartitionId};
 use crate::message::{Change, Delivery, IncarnationLimit, Message};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
@@ -53,7 +54,7 @@ struct OwnAck {
     until: WaitFor,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Applies a write and starts replicating it.
     ///
     /// # Errors
@@ -68,20 +69,20 @@ impl Core {
         let partition = task.partition;
         self.check_write_allowed(turn, task, write)?;
         // A stand-in keeps writes for absent owners, and has limited room for them.
-        let stands_in = !self.is_replica(partition);
-        let limit_bytes = self.settings.stand_in_bytes;
-        let free_bytes = if stands_in { self.free_hint_bytes() } else { 0 };
+        let stands_in = !self.local.is_replica(partition);
+        let limit_bytes = self.local.settings.stand_in_bytes;
+        let free_bytes = if stands_in { self.ownership.free_hint_bytes(self.local) } else { 0 };
         if stands_in && free_bytes == 0 {
-            self.refused_hint_count += 1;
+            self.ownership.count_refused_hint();
             return Err(Failure::StandInFull { limit_bytes });
         }
 
         let env = WriteEnv {
-            is_blind: !self.is_readable_owner(task.partition),
-            term: self.terms.label(task),
-            ..self.env(turn.now)
+            is_blind: !self.local.is_readable_owner(task.partition),
+            term: self.state.terms.label(task),
+            ..self.local.env(turn.now)
         };
-        let procedures = Arc::clone(&self.procedures);
+        let procedures = Arc::clone(&self.local.procedures);
         let op = WriteOp { write, env, procedures: procedures.as_ref() };
         let may_be_job = match write {
             _ if env.is_blind => false,
@@ -89,14 +90,14 @@ impl Core {
             _ => true,
         };
         // Without a budget, the write runs to its end in this turn.
-        let budget = if may_be_job { self.record_budget(turn, partition) } else { None };
-        let outcome = self.transact_within(turn, partition, budget, |local, txn| {
+        let budget = if may_be_job { self.local.record_budget(turn, partition) } else { None };
+        let outcome = self.local.transact_within(turn, partition, budget, |copy, txn| {
             if let Write::Call(call) = write {
                 txn.check_budget(call.0.len() as u64 / CALL_BYTES_PER_RECORD)?;
             }
             let (written, changes) = match task.exposure {
-                Exposure::Values => local.write(txn, key, &op)?,
-                Exposure::Events => local.with_all_observed(|local| local.write(txn, key, &op))?,
+                Exposure::Values => copy.write(txn, key, &op)?,
+                Exposure::Events => copy.with_all_observed(|copy| copy.write(txn, key, &op))?,
             };
             // The size is known only now. An error discards the transaction.
             if stands_in && !changes.is_empty() {
@@ -104,12 +105,12 @@ impl Core {
                 if bytes > free_bytes {
                     return Err(Failure::StandInFull { limit_bytes });
                 }
-                local.add_hint_bytes(bytes);
+                copy.add_hint_bytes(bytes);
             }
             Ok::<_, Failure>((written, changes))
         });
         if matches!(outcome, Err(Failure::StandInFull { .. })) {
-            self.refused_hint_count += 1;
+            self.ownership.count_refused_hint();
         }
         let (written, changes) = outcome?;
         self.replicate(turn, task, written, changes, Vec::new())
@@ -119,20 +120,20 @@ impl Core {
     #[inline]
     fn check_write_allowed(&self, turn: &TurnState<'_>, task: Task, write: &Write) -> Result<(), Failure> {
         // This incarnation must not mint another dot.
-        if self.needs_incarnation {
+        if self.local.needs_incarnation {
             return Err(Failure::NotAnOwner);
         }
-        let Some(local) = self.partitions.get(task.partition) else { return Ok(()) };
+        let Some(copy) = self.local.partitions.get(task.partition) else { return Ok(()) };
         // Other replicas would reject this write, and every later one to the cell.
-        if write.exceeds(&IncarnationLimit::at(turn.now.wall_ms, &local.cluster.roster)) {
+        if write.exceeds(&IncarnationLimit::at(turn.now.wall_ms, &copy.cluster.roster)) {
             let why = "BADCONTEXT the context names an incarnation that cannot have started: read the key again";
             return Err(Failure::Application(why.as_bytes().into()));
         }
         // A copy that has only a part of some write can run only calls that are right whatever their keys hold.
-        let is_torn = !local.needs_nothing() && self.role_of(self.me.node, task.partition) == Part::Owner;
+        let is_torn = !copy.needs_nothing() && self.local.role_of(self.local.me.node, task.partition) == Part::Owner;
         if is_torn
             && let Write::Call(call) = write
-            && !self.procedures.is_blind(&call.0)
+            && !self.local.procedures.is_blind(&call.0)
         {
             return Err(self.no_quorum(task.partition, task.required_quorum, Vec::new(), false));
         }
@@ -149,8 +150,8 @@ impl Core {
         mut changes: Vec<Change>,
         mut copies: Vec<Vec<Change>>,
     ) -> Result<(), Failure> {
-        let has_result = !changes.is_empty() || self.is_readable_owner(task.partition);
-        if self.attempts.is_retry(task.origin) && self.handovers.is_enabled && has_result {
+        let has_result = !changes.is_empty() || self.local.is_readable_owner(task.partition);
+        if self.state.attempts.is_retry(task.origin) && self.state.handovers.is_enabled && has_result {
             let cancellations = self.cancel_abandoned(turn, task.origin, task.partition, &changes);
             for delta in copies.iter_mut().chain([&mut changes]) {
                 delta.extend_from_slice(&cancellations);
@@ -173,21 +174,21 @@ impl Core {
         }
         written.seen = self.session_clock(partition, task.has_session);
         let requested = if need.on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
-        let level = self.granted_ack_level(requested);
-        let own_ack = OwnAck { level, until: self.ack_condition(level, self.last_batch_of(partition)) };
+        let level = self.local.granted_ack_level(requested);
+        let own_ack = OwnAck { level, until: self.local.ack_condition(level, self.local.last_batch_of(partition)) };
 
         let recipients = self.write_recipients(task);
         // This delta must not overtake earlier ones that still wait in a bundle.
-        self.bundles.send_before(partition, turn.out);
+        self.replication.bundles.send_before(partition, turn.out);
         let mut needs = Residual::default();
         if !changes.is_empty() {
-            needs = self.take_delta_needs(partition);
-            if self.view.as_ref().is_some_and(|view| view.has_zones()) {
-                self.zone_lag_samples.record_delta(&changes);
-                self.send_to_other_zones(turn, task.route(), &needs, &changes);
+            needs = self.local.take_delta_needs(partition);
+            if self.local.view.as_ref().is_some_and(|view| view.has_zones()) {
+                self.replication.sample_delta(&changes);
+                self.replication.send_to_other_zones(self.local, turn, task.route(), &needs, &changes);
             }
-            if !recipients.iter().any(|node| self.is_alive_in_view(*node)) {
-                self.record_sole_write(partition);
+            if !recipients.iter().any(|node| self.local.is_alive_in_view(*node)) {
+                self.replication.record_sole_write(self.local, partition);
             }
         }
 
@@ -199,12 +200,13 @@ impl Core {
         let is_alone = recipients.is_empty() && (!need.is_strict || self.previous_owners_on(task.route()).is_empty());
         if changes.is_empty() || (need.max_count() == 1 && is_alone) {
             // If nothing changed, the receipt names the node that decided so.
-            let part = self.role_of(self.me.node, partition);
-            written.receipt = Receipt { holders: vec![Holder { node: self.me.node, part, medium: own_ack.level }] };
+            let part = self.local.role_of(self.local.me.node, partition);
+            written.receipt =
+                Receipt { holders: vec![Holder { node: self.local.me.node, part, medium: own_ack.level }] };
             if changes.is_empty() && requested == AckLevel::Memory {
                 self.answer_when_durable(turn, origin, partition, Answer::Written(written));
             } else {
-                self.emit_after(turn, own_ack.until, origin.answer(Answer::Written(written)));
+                self.local.emit_after(turn, own_ack.until, origin.answer(Answer::Written(written)));
             }
             return Ok(());
         }
@@ -221,25 +223,25 @@ impl Core {
     #[inline]
     fn send_and_count(&mut self, turn: &mut TurnState<'_>, task: Task, write: OutgoingWrite) {
         let OutgoingWrite { written, changes, copies, needs, recipients, requested } = write;
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         let mut declined_by = Vec::new();
         for (&node, changes) in recipients.iter().zip(one_per_recipient(changes, copies, recipients.len())) {
             let delivery = Delivery::Acknowledge(ticket, requested);
             let delta = Message::OrderedDelta(task.partition, delivery, needs.clone(), changes);
             turn.out.push(Action::Send(node, delta));
             // A node that is down misses the delta, so a sloppy quorum must not wait for it if it returns.
-            if !task.required_quorum.is_strict && !self.is_alive_in_view(node) {
+            if !task.required_quorum.is_strict && !self.local.is_alive_in_view(node) {
                 declined_by.push(node);
             }
         }
 
-        let reservation = self.read_budget.reserve_if_large(written.said.0.len());
+        let reservation = self.local.read_budget.reserve_if_large(written.said.0.len());
         let awaited = Awaited::Write(Box::new(written));
         let pending = PendingRequest { reservation, declined_by, ..task.into_pending(turn, awaited) };
-        let replaced = self.pending_requests.insert(ticket, pending);
+        let replaced = self.state.pending_requests.insert(ticket, pending);
         assert!(replaced.is_none(), "a ticket names one request");
         // Last, because this node's own acknowledgement may already complete the pending request.
-        self.acknowledge_write(turn, task.partition, Ack { to: self.me.node, ticket, level: requested });
+        self.acknowledge_write(turn, task.partition, Ack { to: self.local.me.node, ticket, level: requested });
     }
 
     /// Sends a delta whose acknowledgements go to the forwarding node. That node gets the result with its delta, so
@@ -264,10 +266,10 @@ impl Core {
 
         // This node's acknowledgement travels in the result, unless it has to wait for the disk.
         let OwnAck { level, until } = own_ack;
-        let is_durable = self.awaited_batch(until).is_none();
+        let is_durable = self.local.awaited_batch(until).is_none();
         if is_durable {
-            let part = self.role_of(self.me.node, partition);
-            written.receipt.record(Holder { node: self.me.node, part, medium: level });
+            let part = self.local.role_of(self.local.me.node, partition);
+            written.receipt.record(Holder { node: self.local.me.node, part, medium: level });
         }
         let delivery = Delivery::Written(ack.ticket, ack.level, Box::new(written));
         turn.out.push(Action::Send(ack.to, Message::OrderedDelta(partition, delivery, needs, changes)));
@@ -290,16 +292,16 @@ impl Core {
     }
 
     fn are_own_applied_events(&self, partition: PartitionId, changes: &[Change]) -> bool {
-        let Some(local) = self.partitions.get(partition) else { return changes.is_empty() };
-        changes.iter().all(|change| change.dot.actor == self.me && local.clock().contains(&change.dot))
+        let Some(copy) = self.local.partitions.get(partition) else { return changes.is_empty() };
+        changes.iter().all(|change| change.dot.actor == self.local.me && copy.clock().contains(&change.dot))
     }
 
     /// Asks for a new incarnation, once, well before this one runs out of dots in the partition.
     #[inline]
     fn check_dot_counter(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        let Some(local) = self.partitions.get(partition) else { return };
-        if local.minted() > MAX_RUN_EVENTS / 2 && !self.needs_incarnation {
-            self.needs_incarnation = true;
+        let Some(copy) = self.local.partitions.get(partition) else { return };
+        if copy.minted() > MAX_RUN_EVENTS / 2 && !self.local.needs_incarnation {
+            self.local.needs_incarnation = true;
             turn.out.push(Action::Amnesia(None));
         }
     }
@@ -307,13 +309,13 @@ impl Core {
     /// Returns whether the write that begins with this event has removed entries without a record of them.
     #[inline]
     pub(super) fn has_unrecorded_removal(&self, partition: PartitionId, first: &Dot) -> bool {
-        self.partitions.get(partition).is_some_and(|local| local.has_unrecorded_removal_from(first))
+        self.local.partitions.get(partition).is_some_and(|copy| copy.has_unrecorded_removal_from(first))
     }
 
     /// Returns the owners that must hold such a write. If this node turns out to be cut off, a sloppy quorum would shrink to it
     /// alone, and a slot move by the other nodes would bring the removed entries back.
     fn owners_for_unrecorded_removal(&self, task: Task) -> u8 {
-        let Some(view) = &self.view else { return 0 };
+        let Some(view) = &self.local.view else { return 0 };
         let replicas = view.replicas_on(task.route());
         let reachable =
             replicas.serving.iter().filter(|owner| **owner == view.me || view.alive.contains(owner)).count();
@@ -327,11 +329,11 @@ impl Core {
     /// acknowledges only to the coordinator. Strict and session writes depend on the coordinator's view or clock, so it
     /// counts those.
     pub(super) fn forwarder_quorum(&self, request: &Request) -> Option<QuorumCounts> {
-        let view = self.view.as_ref()?;
+        let view = self.local.view.as_ref()?;
         if request.quorum.kind != QuorumKind::Sloppy || request.session.is_some() {
             return None;
         }
-        if !self.is_readable_owner(request.partition) {
+        if !self.local.is_readable_owner(request.partition) {
             return None;
         }
         let need = request.quorum.need(view.replicas_on(request.route()).majority());
@@ -340,10 +342,10 @@ impl Core {
 
     /// Returns the recipients of a write: all other replicas on its route, reachable or not, and the stand-ins.
     pub(super) fn write_recipients(&self, task: Task) -> Nodes {
-        let Some(view) = &self.view else { return Nodes::new() };
+        let Some(view) = &self.local.view else { return Nodes::new() };
         let replicas = view.replicas_on(task.route());
         let stand_ins = view.stand_ins_on(task.route()).into_iter().filter(|node| !replicas.contains(*node));
-        replicas.all().chain(stand_ins).filter(|node| *node != self.me.node).collect()
+        replicas.all().chain(stand_ins).filter(|node| *node != self.local.me.node).collect()
     }
 }
 

@@ -5,21 +5,21 @@ use super::{Mutant, NODES, THREE};
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a packed delta does not wait for its needs",
-        file: "replica/src/core/bundles/receive.rs",
+        file: "replica/src/core/receive/bundles.rs",
         guard: "match needs {",
         replacement: "match needs { _ if true => true,",
         args: THREE,
     },
     Mutant {
         name: "a reply in a bundle does not wait for its flush",
-        file: "replica/src/core/bundles/replies.rs",
-        guard: "WaitFor::Promised(self.last_batch_of(partition))",
+        file: "replica/src/core/replicate/bundles/replies.rs",
+        guard: "WaitFor::Promised(local.last_batch_of(partition))",
         replacement: "WaitFor::Promised(Default::default())",
         args: THREE,
     },
     Mutant {
         name: "a message overtakes the bundle of its partition",
-        file: "replica/src/core/bundles.rs",
+        file: "replica/src/core/replicate/bundles.rs",
         guard: "!self.open.is_empty() && self.partitions",
         replacement: "false && self.partitions",
         args: NODES,
@@ -34,8 +34,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a queued request never times out",
         file: "replica/src/core/coordinate/fast/promote.rs",
-        guard: "if self.queue.iter().any(",
-        replacement: "if false && self.queue.iter().any(",
+        guard: "if self\n            .state\n            .queue\n            .iter()\n            .any(",
+        replacement: "if false && self.state.queue.iter().any(",
         args: NODES,
     },
     Mutant {

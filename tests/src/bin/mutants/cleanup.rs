@@ -5,7 +5,7 @@ use super::{LIBRARY, Mutant, NODES};
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "cleanup: extra sweeps have no limit",
-        file: "replica/src/core/active_expiry.rs",
+        file: "replica/src/core/upkeep/active_expiry.rs",
         guard: "extra_sweeps.min(MAX_EXTRA_SWEEPS)",
         replacement: "extra_sweeps",
         args: NODES,

@@ -6,7 +6,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a barrier accepts any clock",
         file: "replica/src/core/coordinate/read/barrier.rs",
-        guard: "if !is_equal && !local.clock().has_all_of(&report.clock) {",
+        guard: "if !is_equal && !copy.clock().has_all_of(&report.clock) {",
         replacement: "if false {",
         args: NODES,
     },

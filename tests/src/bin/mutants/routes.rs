@@ -7,7 +7,7 @@ const ROUTES: &[&str] = &["test", "-p", "server", "--test", "processes", "confor
 
 const DIRECT: Mutant = Mutant {
     name: "route: a direct write is not logged",
-    file: "replica/src/core/turn.rs",
+    file: "replica/src/core/shell/turn.rs",
     guard: "last_event: pending.last_event }",
     replacement: "last_event: (core.take_wal(Vec::new()), pending.last_event).1 }",
     args: ROUTES,

@@ -42,14 +42,14 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a minority removes expired keys",
-        file: "replica/src/core/active_expiry.rs",
-        guard: "if self.needs_incarnation",
-        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {\n                return Some((now_ms.saturating_sub(self.settings.expiry_grace_ms), Sweep::AfterGrace));\n            }\n            if self.needs_incarnation",
+        file: "replica/src/core/upkeep/active_expiry.rs",
+        guard: "if self.local.needs_incarnation",
+        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {\n                return Some((now_ms.saturating_sub(self.local.settings.expiry_grace_ms), Sweep::AfterGrace));\n            }\n            if self.local.needs_incarnation",
         args: GUARANTEES,
     },
     Mutant {
         name: "half of the owners removes expired keys",
-        file: "replica/src/core/active_expiry.rs",
+        file: "replica/src/core/upkeep/active_expiry.rs",
         guard: "(grace_ms > 0 && has_majority)",
         replacement: "(grace_ms > 0)",
         args: super::NODES,
@@ -92,7 +92,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "increments add to a blind value",
         file: "replica/src/core/coordinate/write.rs",
-        guard: "is_blind: !self.is_readable_owner(task.partition)",
+        guard: "is_blind: !self.local.is_readable_owner(task.partition)",
         replacement: "is_blind: false",
         args: GUARANTEES,
     },

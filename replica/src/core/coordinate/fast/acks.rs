@@ -1,11 +1,13 @@
 //! Counts the owners that hold a queued write, and answers it at its quorum. Each owner is one bit, so a repeated
 //! acknowledgement counts once.
 
-use crate::core::bundles::{MemberIndex, Owners};
+use crate::core::Brief;
+use crate::core::coordinate::Coordinator;
+use crate::core::coordinate::fast::Caller;
 use crate::core::coordinate::fast::queue::{Queued, State};
-use crate::core::coordinate::fast::{Brief, Caller};
-use crate::core::durability::Deferred;
-use crate::core::{Core, TurnState};
+use crate::core::local::durability::Deferred;
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::bundles::{MemberIndex, Owners};
 use crate::id::{Dot, PartitionId};
 use crate::message::Ticket;
 use crate::operation::Answer;
@@ -20,15 +22,15 @@ struct OwnerAck {
     level: AckLevel,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns whether this is a queued write that waits for its outcome from this member.
     #[inline]
     pub(in crate::core) fn is_forwarded_to(&self, member: MemberIndex, partition: PartitionId, ticket: Ticket) -> bool {
-        let Some(queued) = self.queue.get(ticket) else { return false };
+        let Some(queued) = self.state.queue.get(ticket) else { return false };
         if queued.partition != partition || !matches!(queued.state, State::Forwarded(_)) {
             return false;
         }
-        let Some(owners) = self.bundles.owners(partition) else { return false };
+        let Some(owners) = self.replication.bundles.owners(partition) else { return false };
         owners.member(owners.coordinator()) == member
     }
 
@@ -43,10 +45,10 @@ impl Core {
         outcome: Outcome,
         dots: (Dot, u64),
     ) {
-        let Some(queued) = self.queue.get_mut(ticket) else { return };
+        let Some(queued) = self.state.queue.get_mut(ticket) else { return };
         let partition = queued.partition;
-        let Some(owners) = self.bundles.owners(partition) else { return };
-        let reservation = self.read_budget.reserve_if_large(outcome.said.len());
+        let Some(owners) = self.replication.bundles.owners(partition) else { return };
+        let reservation = self.local.read_budget.reserve_if_large(outcome.said.len());
         queued.state = State::Written(outcome, dots, reservation);
         // Without a level, the coordinator acknowledges separately after its flush.
         if let Some(position) = owners.position(coordinator)
@@ -67,10 +69,10 @@ impl Core {
         partition: PartitionId,
         ticket: Ticket,
     ) {
-        let level = self.granted_ack_level(AckLevel::Memory);
-        let ack = match self.unflushed_batch_of(partition) {
+        let level = self.local.granted_ack_level(AckLevel::Memory);
+        let ack = match self.local.unflushed_batch_of(partition) {
             Some(seq) => {
-                self.defer(seq, Deferred::OwnWrite { ticket, level, is_applied: true });
+                self.local.defer(seq, Deferred::OwnWrite { ticket, level, is_applied: true });
                 None
             }
             None => Some(OwnerAck { position: owners.own, level }),
@@ -81,15 +83,15 @@ impl Core {
 
     /// Counts a member's acknowledgement of a queued write.
     #[inline]
-    pub(in crate::core) fn count_queued_ack(
+    pub(in crate::core::coordinate) fn count_queued_ack(
         &mut self,
         turn: &mut TurnState<'_>,
         by: MemberIndex,
         ticket: Ticket,
         level: AckLevel,
     ) {
-        let Some(queued) = self.queue.get(ticket) else { return };
-        let Some(owners) = self.bundles.owners(queued.partition) else { return };
+        let Some(queued) = self.state.queue.get(ticket) else { return };
+        let Some(owners) = self.replication.bundles.owners(queued.partition) else { return };
         let ack = owners.position(by).map(|position| OwnerAck { position, level });
         self.count_holder(turn, &owners, ticket, ack);
     }
@@ -97,7 +99,7 @@ impl Core {
     /// Adds a holder to a queued write, and answers it if it has its quorum.
     #[inline]
     fn count_holder(&mut self, turn: &mut TurnState<'_>, owners: &Owners, ticket: Ticket, ack: Option<OwnerAck>) {
-        let Some(queued) = self.queue.get_mut(ticket) else { return };
+        let Some(queued) = self.state.queue.get_mut(ticket) else { return };
         if let Some(ack) = ack {
             queued.add_holder(ack.position, ack.level);
         }
@@ -114,7 +116,7 @@ impl Core {
     #[inline]
     fn answer_queued_write(&mut self, turn: &mut TurnState<'_>, owners: &Owners, ticket: Ticket) {
         let Some(Queued { caller, owners: held, on_disk, state: State::Written(outcome, dots, reservation), .. }) =
-            self.queue.take(ticket)
+            self.state.queue.take(ticket)
         else {
             return;
         };
@@ -122,7 +124,7 @@ impl Core {
             let applied = Applied { changed: outcome.changed, number: outcome.number };
             let last_event = Some(Dot { counter: dots.1, ..dots.0 });
             let brief = Brief { kind: None, bytes: Some(outcome.said), applied, last_event, reservation };
-            self.briefs.push((id, brief));
+            self.state.briefs.push((id, brief));
             return;
         }
         let receipt = self.receipt_of(owners, held, on_disk);

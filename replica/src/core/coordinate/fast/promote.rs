@@ -1,35 +1,43 @@
 //! Promotes queued requests to ordinary pending ones, which have the rules for timeouts, retries and new views.
 //! A request keeps its ticket, so the replies that are on their way still find it.
 
+use std::collections::BTreeSet;
+
+use crate::core::TICK_MS;
 use crate::core::coordinate::fast::Caller;
 use crate::core::coordinate::fast::queue::{Queued, State};
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
-use crate::core::{Core, TICK_MS, TurnState};
-use crate::id::PartitionId;
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
+use crate::core::local::turn_state::TurnState;
+use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::operation::Exposure;
 use crate::quorum::{QuorumCounts, Receipt};
 
-impl Core {
+impl Coordinator<'_> {
     /// Makes a queued request an ordinary one.
     #[inline]
-    pub(in crate::core) fn promote(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        if let Some(queued) = self.queue.take(ticket) {
+    pub(in crate::core::coordinate) fn promote(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
+        if let Some(queued) = self.state.queue.take(ticket) {
             self.promote_taken(turn, ticket, queued);
         }
     }
 
     /// Promotes all queued requests, in their order.
-    pub(in crate::core) fn promote_all(&mut self, turn: &mut TurnState<'_>) {
-        while let Some((ticket, queued)) = self.queue.take_first() {
+    pub(in crate::core::coordinate) fn promote_all(&mut self, turn: &mut TurnState<'_>) {
+        while let Some((ticket, queued)) = self.state.queue.take_first() {
             self.promote_taken(turn, ticket, queued);
         }
     }
 
     /// Promotes all queued requests if any is late.
-    pub(in crate::core) fn promote_if_late(&mut self, turn: &mut TurnState<'_>) {
+    pub(in crate::core::coordinate) fn promote_if_late(&mut self, turn: &mut TurnState<'_>) {
         let now_ms = turn.now.mono_ms;
-        if self.queue.iter().any(|queued| queued.deadline_ms <= now_ms || queued.started_ms + 2 * TICK_MS <= now_ms) {
+        if self
+            .state
+            .queue
+            .iter()
+            .any(|queued| queued.deadline_ms <= now_ms || queued.started_ms + 2 * TICK_MS <= now_ms)
+        {
             self.promote_all(turn);
         }
     }
@@ -37,17 +45,21 @@ impl Core {
     /// Promotes all queued requests and sends all bundles, before their routes change.
     pub(in crate::core) fn leave_fast_path(&mut self, turn: &mut TurnState<'_>) {
         self.promote_all(turn);
-        self.bundles.send(turn.out);
+        self.replication.bundles.send(turn.out);
     }
 
     /// Makes a queued write a pending request, with its deadline and the acknowledgements that it has so far.
     fn promote_taken(&mut self, turn: &TurnState<'_>, ticket: Ticket, queued: Queued) {
-        let owners = self.bundles.owners(queued.partition).expect("requests leave the queue before its routes change");
+        let owners = self
+            .replication
+            .bundles
+            .owners(queued.partition)
+            .expect("requests leave the queue before its routes change");
         let Queued {
             caller, partition, started_ms: began_ms, deadline_ms, needed, owners: held, on_disk, state, ..
         } = queued;
         let receipt = self.receipt_of(&owners, held, on_disk);
-        let node = |position| self.bundles.node(owners.member(position));
+        let node = |position| self.replication.bundles.node(owners.member(position));
         let may_wait_longer = matches!(&state, State::Forwarded(write) if self.may_wait_longer(caller.origin(), write));
         let (awaited, reservation, declined_by) = match state {
             State::Forwarded(request) => {
@@ -61,7 +73,7 @@ impl Core {
             }
         };
         let pending = self.task_of(caller, partition, needed, 0).into_pending(turn, awaited);
-        self.pending_requests.insert(
+        self.state.pending_requests.insert(
             ticket,
             PendingRequest { began_ms, deadline_ms, may_wait_longer, receipt, reservation, declined_by, ..pending },
         );
@@ -78,7 +90,23 @@ impl Core {
             is_in_term: false,
             exposure: Exposure::Events,
             forwarder_counts_acks: matches!(caller, Caller::CountsAcks(_)),
-            placement_digest: self.view.as_ref().map_or(0, |view| view.placement),
+            placement_digest: self.local.view.as_ref().map_or(0, |view| view.placement),
         }
+    }
+
+    /// Sets the nodes that read bundles.
+    pub(in crate::core) fn set_bundle_readers(&mut self, turn: &mut TurnState<'_>, readers: &BTreeSet<NodeId>) {
+        if !self.replication.bundles.has_readers(readers) {
+            self.leave_fast_path(turn);
+            self.replication.bundles.set_readers(readers);
+            self.update_bundle_routes();
+        }
+    }
+
+    /// Applies a change of the view or the readers. No item or queued request may be left from before.
+    pub(in crate::core) fn update_bundle_routes(&mut self) {
+        debug_assert!(self.state.queue.is_empty(), "no request refers to the old members");
+        self.state.confirmations.reset();
+        self.replication.compute_bundle_routes(self.local);
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::core::Reservation;
 use crate::core::coordinate::fast::Caller;
-use crate::core::read_budget::Reservation;
 use crate::id::{Dot, PartitionId};
 use crate::message::Ticket;
 use crate::operation::Request;
@@ -38,7 +38,7 @@ pub(super) enum State {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Queue {
+pub(in crate::core::coordinate) struct Queue {
     /// The ticket of the first slot.
     first: u64,
     /// `None` for a request that has ended or is an ordinary one. The first slot is never.
@@ -46,7 +46,7 @@ pub(in crate::core) struct Queue {
 }
 
 impl Queue {
-    pub(in crate::core) fn is_empty(&self) -> bool {
+    pub(in crate::core::coordinate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
@@ -119,7 +119,7 @@ impl Queue {
     }
 
     /// Returns whether this is a write that waits for its coordinator's outcome.
-    pub(in crate::core) fn is_forwarded(&self, ticket: Ticket) -> bool {
+    pub(in crate::core::coordinate) fn is_forwarded(&self, ticket: Ticket) -> bool {
         self.get(ticket).is_some_and(|queued| matches!(queued.state, State::Forwarded(_)))
     }
 }

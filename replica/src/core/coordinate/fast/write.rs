@@ -1,12 +1,12 @@
 //! Writes on the fast path. This is how a `SET` reaches the disks of three owners, and is answered when two hold it:
 //!
-//! 1. The client's node sends the write to the coordinator, unless it is the coordinator ([`Core::forward_fast`]).
-//! 2. The coordinator executes it, which adds the changes to its batch and packs a delta ([`Core::write_fast`]).
-//! 3. The delta joins the bundles for both other owners, whatever the quorum ([`Core::replicate_fast`]). The shell
+//! 1. The client's node sends the write to the coordinator, unless it is the coordinator ([`Coordinator::forward_fast`]).
+//! 2. The coordinator executes it, which adds the changes to its batch and packs a delta ([`Coordinator::write_fast`]).
+//! 3. The delta joins the bundles for both other owners, whatever the quorum ([`Coordinator::replicate_fast`]). The shell
 //!    sends the bundles, and then stores the batch.
-//! 4. Each of those owners applies the delta in a batch of its own (`take_delta` in `core/bundles/receive.rs`).
+//! 4. Each of those owners applies the delta in a batch of its own (`take_delta` in `core/receive/bundles.rs`).
 //! 5. All three acknowledge to the client's node. If so configured, each first waits until its shell has flushed the
-//!    batch (`core/durability.rs`).
+//!    batch (`core/local/durability.rs`).
 //! 6. The client's node answers at the second acknowledgement (`fast/acks.rs`).
 //!
 //! The client's node is one of the owners here. Any other node forwards the write by `coordinate/route.rs`.
@@ -15,12 +15,12 @@
 
 use std::sync::Arc;
 
-use crate::core::bundles::MAX_ITEM_BYTES;
-use crate::core::coordinate::CALL_BYTES_PER_RECORD;
 use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::coordinate::fast::{Caller, Plan};
 use crate::core::coordinate::route::slack_ms;
-use crate::core::{Core, Origin, TurnState};
+use crate::core::coordinate::{CALL_BYTES_PER_RECORD, Coordinator, Origin};
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::bundles::MAX_ITEM_BYTES;
 use crate::id::{Dot, PartitionId};
 use crate::operation::{Operation, Request, Write};
 use crate::pack::bundle::{Outcome, Recipient, Reply};
@@ -42,17 +42,17 @@ struct PackedWrite {
     dots: (Dot, u64),
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Executes a write, and packs its delta for the other owners.
     #[expect(clippy::boxed_local, reason = "the request arrives boxed, and unboxing would copy it")]
     pub(super) fn write_fast(&mut self, turn: &mut TurnState<'_>, caller: Caller, plan: Plan, request: Box<Request>) {
         let Operation::Write(write) = &request.operation else { return };
         let partition = request.partition;
-        let procedures = Arc::clone(&self.procedures);
+        let procedures = Arc::clone(&self.local.procedures);
         let call = if let Write::Call(call) = write { Some(&call.0) } else { None };
 
         // A write over its budget is rolled back and runs again as a job, which not every call allows.
-        let mut budget = self.record_budget(turn, partition);
+        let mut budget = self.local.record_budget(turn, partition);
         if budget.is_some()
             && let Some(call) = call
             && !procedures.may_become_job(call)
@@ -61,23 +61,23 @@ impl Core {
         }
 
         // The write borrows the packer of the bundles, so that its delta is packed once for all owners.
-        let mut pending = PendingWrite::with_notes(self.env(turn.now), procedures.is_watched());
-        let mut delta = self.bundles.delta.take().unwrap_or_default();
-        delta.takes_patches = self.sends_patches;
+        let mut pending = PendingWrite::with_notes(self.local.env(turn.now), procedures.is_watched());
+        let mut delta = self.replication.bundles.delta.take().unwrap_or_default();
+        delta.takes_patches = self.replication.sends_patches();
         pending.set_delta(delta);
-        let executed = self.transact_within(turn, partition, budget, |local, txn| {
+        let executed = self.local.transact_within(turn, partition, budget, |copy, txn| {
             let call_records = match call {
                 Some(call) => call.len() as u64 / CALL_BYTES_PER_RECORD,
                 None => 0,
             };
             txn.check_budget(call_records)?;
-            local.write_into(txn, &request.key, write, &*procedures, &mut pending)
+            copy.write_into(txn, &request.key, write, &*procedures, &mut pending)
         });
         let delta = pending.delta.take().expect("a write keeps its packer");
 
         // The quorum of a removal that leaves no record must not shrink, which only the ordinary path can express.
         let is_unrecorded = delta.dots.is_some_and(|(first, _)| self.has_unrecorded_removal(partition, &first));
-        let delta = self.bundles.delta.insert(delta);
+        let delta = self.replication.bundles.delta.insert(delta);
         let outcome = Outcome {
             changed: pending.outcome.changed,
             number: pending.outcome.number,
@@ -86,7 +86,7 @@ impl Core {
         };
         let timeout_ms = match request.timeout_ms {
             Some(timeout_ms) => u64::from(timeout_ms),
-            None => self.settings.timeout_ms,
+            None => self.local.settings.timeout_ms,
         };
 
         let dots = delta.dots;
@@ -95,12 +95,12 @@ impl Core {
         let item_bytes = delta.changes.len() + reply_bytes;
 
         let failure = match (executed, dots) {
-            (Ok(()), Some(dots)) if !is_unrecorded && self.bundles.can_take(item_bytes) => {
+            (Ok(()), Some(dots)) if !is_unrecorded && self.replication.bundles.can_take(item_bytes) => {
                 return self.replicate_fast(turn, caller, plan, PackedWrite { partition, timeout_ms, outcome, dots });
             }
             // Such a removal, a write without events and one too large for a bundle go on as ordinary requests.
             (Ok(()), dots) => {
-                let delta = self.bundles.delta.get_or_insert_default();
+                let delta = self.replication.bundles.delta.get_or_insert_default();
                 let changes = delta.to_changes();
                 delta.clear();
                 let task = self.task_of(caller, partition, plan.needed, timeout_ms);
@@ -122,19 +122,19 @@ impl Core {
     fn replicate_fast(&mut self, turn: &mut TurnState<'_>, caller: Caller, plan: Plan, write: PackedWrite) {
         let Plan { owners, needed } = plan;
         let PackedWrite { partition, timeout_ms, outcome, dots } = write;
-        let needs = self.take_delta_needs(partition);
-        if self.view.as_ref().is_some_and(|view| view.has_zones()) {
+        let needs = self.local.take_delta_needs(partition);
+        if self.local.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.sample_packed_delta(dots.1 + 1 - dots.0.counter);
         }
-        let level = self.granted_ack_level(AckLevel::Memory);
+        let level = self.local.granted_ack_level(AckLevel::Memory);
 
         // The owners acknowledge a forwarded write straight to its forwarder, which saves the hop back through this node.
         if let Caller::CountsAcks(Origin::Node(node, ticket, _)) = caller
-            && let Some(forwarder) = self.bundles.index_of(node)
+            && let Some(forwarder) = self.replication.bundles.index_of(node)
             && owners.position(forwarder).is_some_and(|position| owners.is_alive(position))
         {
             // This node's acknowledgement travels with the delta, unless it must wait for a flush.
-            let is_durable = self.unflushed_batch_of(partition).is_none();
+            let is_durable = self.local.unflushed_batch_of(partition).is_none();
             for position in owners.others() {
                 let member = owners.member(position);
                 let recipient = if member != forwarder {
@@ -144,32 +144,33 @@ impl Core {
                 } else {
                     Recipient::Forwarder(&outcome, None)
                 };
-                self.bundles.add(member, partition, |bundle, delta| {
+                self.replication.bundles.add(member, partition, |bundle, delta| {
                     bundle.add_delta(partition, ticket, recipient, delta, &needs);
                 });
             }
             if !is_durable {
-                self.reply_when_durable(turn, forwarder, partition, ticket, Reply::Held(level));
+                self.replication.reply_when_durable(self.local, turn, forwarder, partition, ticket, Reply::Held(level));
             }
-            return self.bundles.send_if_full(turn.out);
+            return self.replication.bundles.send_if_full(turn.out);
         }
 
         // Otherwise this node counts the acknowledgements.
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         for position in owners.others() {
             let member = owners.member(position);
-            self.bundles.add(member, partition, |bundle, delta| {
+            self.replication.bundles.add(member, partition, |bundle, delta| {
                 bundle.add_delta(partition, ticket, Recipient::AcksToSender, delta, &needs);
             });
         }
-        self.bundles.send_if_full(turn.out);
+        self.replication.bundles.send_if_full(turn.out);
 
         // The write starts without holders: even this node's copy counts only once it is durable enough.
         let started_ms = turn.now.mono_ms;
         let deadline_ms = started_ms.saturating_add(timeout_ms);
-        let reservation = self.read_budget.reserve_if_large(outcome.said.len());
+        let reservation = self.local.read_budget.reserve_if_large(outcome.said.len());
         let state = State::Written(outcome, dots, reservation);
-        self.queue
+        self.state
+            .queue
             .push(ticket, Queued { caller, partition, started_ms, deadline_ms, needed, owners: 0, on_disk: 0, state });
         self.count_own_ack(turn, &owners, partition, ticket);
     }
@@ -177,11 +178,11 @@ impl Core {
     /// Records the size of the delta in the packer, for the estimate of other zones' lag.
     #[inline]
     fn sample_packed_delta(&mut self, events: u64) {
-        let bytes = match &self.bundles.delta {
+        let bytes = match &self.replication.bundles.delta {
             Some(delta) => delta.changes.len(),
             None => 0,
         };
-        self.zone_lag_samples.record_packed(events, bytes);
+        self.replication.sample_packed(events, bytes);
     }
 
     /// Forwards a write to its coordinator. This node counts the acknowledgements.
@@ -194,26 +195,27 @@ impl Core {
         mut request: Box<Request>,
     ) {
         let partition = request.partition;
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         let deadline_ms = self.set_forwarded_timeout(turn, &mut request);
         let coordinator = plan.owners.member(plan.owners.coordinator());
-        self.record_sent(caller.origin(), ticket, self.bundles.node(coordinator), &request);
-        self.bundles.add(coordinator, partition, |bundle, delta| {
+        self.record_sent(caller.origin(), ticket, self.replication.bundles.node(coordinator), &request);
+        self.replication.bundles.add(coordinator, partition, |bundle, delta| {
             bundle.add_write(ticket, &request, &mut delta.actors);
         });
-        self.bundles.send_if_full(turn.out);
+        self.replication.bundles.send_if_full(turn.out);
 
         let started_ms = turn.now.mono_ms;
         let needed = plan.needed;
         // The request is kept, because a promotion needs it.
         let state = State::Forwarded(request);
-        self.queue
+        self.state
+            .queue
             .push(ticket, Queued { caller, partition, started_ms, deadline_ms, needed, owners: 0, on_disk: 0, state });
     }
 
     /// Gives a request its timeout for the coordinator. Returns the deadline on this node, which is a little later.
     #[inline]
-    pub(super) fn set_forwarded_timeout(&self, turn: &TurnState<'_>, request: &mut Request) -> u64 {
+    fn set_forwarded_timeout(&self, turn: &TurnState<'_>, request: &mut Request) -> u64 {
         let timeout_ms = self.timeout_ms(request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
         turn.now.mono_ms.saturating_add(timeout_ms).saturating_add(slack_ms(timeout_ms))

@@ -1,10 +1,11 @@
-//! Starts the first requests of a pipeline. [`Core::decide_next`] has every reason why one waits.
+//! Starts the first requests of a pipeline. [`Coordinator::decide_next`] has every reason why one waits.
 
+use crate::core::TICK_MS;
 use crate::core::coordinate::pipeline::{LaterWrite, Pipeline, RESULT_BYTES_PER_EVENT, Source, Unstarted, only_key_of};
 use crate::core::coordinate::read::{CoordinatorClock, Passage};
 use crate::core::coordinate::route::{Hop, NextHop, slack_ms};
-use crate::core::coordinate::{Awaited, Task};
-use crate::core::{Core, Origin, TICK_MS, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, Origin, Task};
+use crate::core::local::turn_state::TurnState;
 use crate::id::NodeId;
 use crate::layout::View;
 use crate::message::Ticket;
@@ -35,16 +36,16 @@ fn is_monitoring(request: &Request) -> bool {
     ) && !request.is_listing()
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Starts requests from the front of a pipeline, up to the first that has to wait.
     pub(super) fn advance(&mut self, turn: &mut TurnState<'_>, pipeline: &mut Pipeline) {
-        while pipeline.reads_in_flight.pop_front_if(|read| !self.pending_requests.contains_key(read)).is_some() {}
+        while pipeline.reads_in_flight.pop_front_if(|read| !self.state.pending_requests.contains_key(read)).is_some() {}
         if pipeline.reads_in_flight.is_empty() {
             pipeline.later_writes.clear();
         }
-        let Some(view) = self.view.clone() else { return };
+        let Some(view) = self.local.view.clone() else { return };
         let mut index = 0;
-        while index < pipeline.unstarted.len() && self.pipelines.result_bytes <= RESULT_BYTES_PER_EVENT {
+        while index < pipeline.unstarted.len() && self.state.pipelines.result_bytes <= RESULT_BYTES_PER_EVENT {
             let asked_before = pipeline.unstarted[index].barrier.asked_count();
             match self.decide_next(turn, &view, pipeline, index) {
                 Decision::Skip => index += 1,
@@ -76,7 +77,9 @@ impl Core {
         index: usize,
     ) -> Decision {
         let next = &mut pipeline.unstarted[index];
-        if self.jobs.is_busy(next.request.partition) || self.awaits_route(view, next.caller.origin(), &next.request) {
+        if self.local.jobs.is_busy(next.request.partition)
+            || self.awaits_route(view, next.caller.origin(), &next.request)
+        {
             return Decision::Wait;
         }
         self.apply_cancellations(turn, next.request.partition);
@@ -99,7 +102,7 @@ impl Core {
             let is_held = is_write && pipeline.released == 0;
             return if is_new_route || is_held { Decision::Wait } else { Decision::Forward(to, hop) };
         }
-        if !self.may_read_copy(to, next) || self.attempts.history(next.caller.origin()).is_some() {
+        if !self.may_read_copy(to, next) || self.state.attempts.history(next.caller.origin()).is_some() {
             return Decision::Forward(to, hop);
         }
         match next.barrier.coordinator_clock(to, pipeline.last_forwarded) {
@@ -114,7 +117,7 @@ impl Core {
         }
     }
 
-    /// As [`Core::decide_next`], for a request that this node coordinates.
+    /// As [`Coordinator::decide_next`], for a request that this node coordinates.
     #[inline]
     fn decide_here(
         &mut self,
@@ -129,13 +132,13 @@ impl Core {
         if let Some(failure) = self.refusal(view, task) {
             return Decision::Fail(failure);
         }
-        if self.is_in_step(partition) && !is_monitoring(&next.request) {
+        if self.local.is_in_step(partition) && !is_monitoring(&next.request) {
             return Decision::Wait;
         }
         if next.request.is_keyed() && self.awaits_owners(view, next, turn.now.mono_ms) {
             return Decision::Wait;
         }
-        let round = Some(self.pipelines.round);
+        let round = Some(self.state.pipelines.round);
         if self.lacks_session(&next.request) {
             if std::mem::replace(&mut next.asked_in_round, round) != round && index == 0 {
                 self.request_peer_clocks(turn, partition);
@@ -157,11 +160,11 @@ impl Core {
                     Decision::Fail(self.failure_without_effect(view, next))
                 }
                 // The states of other nodes could have that write too.
-                Passage::Merge if self.attempts.history(task.origin).is_some() => {
+                Passage::Merge if self.state.attempts.history(task.origin).is_some() => {
                     Decision::Fail(self.failure_without_effect(view, next))
                 }
                 Passage::Passed if !has_reads_in_flight => Decision::Execute(task),
-                Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.me.node) => {
+                Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.local.me.node) => {
                     Decision::Merge(task)
                 }
                 Passage::Passed | Passage::Merge | Passage::Waiting => Decision::Wait,
@@ -177,7 +180,7 @@ impl Core {
             return Decision::Wait;
         }
         if task.is_in_term {
-            if !self.is_readable_owner(partition) {
+            if !self.local.is_readable_owner(partition) {
                 return Decision::FailOrForward(self.no_quorum(partition, task.required_quorum, Vec::new(), false));
             }
             if std::mem::replace(&mut next.asked_in_round, round) != round {
@@ -198,11 +201,11 @@ impl Core {
     /// "Session Guarantees for Weakly Consistent Replicated Data" (Terry et al. 1994).
     #[inline]
     pub(in crate::core::coordinate) fn lacks_session(&self, request: &Request) -> bool {
-        let (Some(session), Some(local)) = (&request.session, self.partitions.get(request.partition)) else {
+        let (Some(session), Some(copy)) = (&request.session, self.local.partitions.get(request.partition)) else {
             return false;
         };
         // The clock that a session gets must cover all that it is shown, so the copy must be whole too.
-        request.is_keyed() && (!local.clock().has_all_of(session) || !self.can_be_read(request.partition))
+        request.is_keyed() && (!copy.clock().has_all_of(session) || !self.local.can_be_read(request.partition))
     }
 
     /// Asks for the clocks that a read behind other requests will need, so that they all share one round trip.
@@ -210,11 +213,11 @@ impl Core {
         if !pipeline.unstarted[index].request.is_quorum_read() {
             return;
         }
-        let Some(view) = self.view.clone() else { return };
+        let Some(view) = self.local.view.clone() else { return };
         match self.next_hop(&view, &mut pipeline.unstarted[index]) {
             NextHop::Here => {
                 let read = &mut pipeline.unstarted[index];
-                if self.is_readable_owner(read.request.partition) {
+                if self.local.is_readable_owner(read.request.partition) {
                     self.ask_quorum(turn, &view, self.task_for(&view, read), &mut read.barrier);
                 }
             }
@@ -256,14 +259,14 @@ impl Core {
         let timeout_ms = self.timeout_ms(&request);
         let origin = caller.origin();
         let is_read = matches!(request.operation, Operation::Read(_));
-        let last_ticket = Ticket(self.next_ticket);
+        let last_ticket = self.local.last_ticket();
         pipeline.released = pipeline.released.saturating_sub(1);
         if matches!(request.operation, Operation::Write(_)) && pipeline.reads_in_flight.is_empty() {
             pipeline.released = pipeline.unstarted.len();
         } else if matches!(request.operation, Operation::Write(_)) {
             let first_event = pipeline.destination.and_then(|to| self.next_event_of(to, request.partition));
             let ticket = Ticket(last_ticket.0 + 1);
-            let key_hash = only_key_of(&request, self.procedures.as_ref());
+            let key_hash = only_key_of(&request, self.local.procedures.as_ref());
             pipeline.later_writes.push(LaterWrite { ticket, first_event, key_hash });
         }
 
@@ -273,11 +276,12 @@ impl Core {
             }
             Decision::Execute(task) => {
                 if let Operation::Write(Write::Call(call)) = &mut request.operation
-                    && let Some(history) = self.attempts.history(origin).filter(|it| !it.abandoned.is_empty())
+                    && let Some(history) = self.state.attempts.history(origin).filter(|it| !it.abandoned.is_empty())
                 {
                     // A history has the first event of only one attempt.
                     let is_first_retry = history.abandoned.len() == 1;
-                    self.procedures
+                    self.local
+                        .procedures
                         .mark_retry(call, !is_first_retry || self.could_see_later_write(origin, task.partition));
                 }
                 if let Some(request) = self.try_fast(turn, caller, request) {
@@ -299,7 +303,7 @@ impl Core {
                 } else if let Some(request) = self.try_fast(turn, caller, request) {
                     self.forward_for_client(turn, origin, to, *request, hop);
                 }
-                pipeline.last_forwarded = Ticket(self.next_ticket);
+                pipeline.last_forwarded = self.local.last_ticket();
             }
             Decision::Fail(failure) => turn.out.push(origin.fail(failure)),
             Decision::FailOrForward(failure) => self.fail_or_forward(turn, origin, *request, failure),
@@ -308,14 +312,14 @@ impl Core {
 
         // Any read may have been left to another node, as after a damaged record.
         if is_read
-            && self.next_ticket > last_ticket.0
-            && let Some((&ticket, pending)) = self.pending_requests.last_key_value()
+            && self.local.last_ticket() > last_ticket
+            && let Some((&ticket, pending)) = self.state.pending_requests.last_key_value()
             && ticket > last_ticket
         {
             pipeline.reads_in_flight.push_back(ticket);
             pipeline.destination = match pending.awaited {
                 Awaited::Forwarded { to, .. } => Some(to),
-                _ => Some(self.me.node),
+                _ => Some(self.local.me.node),
             };
         }
     }

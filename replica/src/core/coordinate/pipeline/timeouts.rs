@@ -2,7 +2,8 @@
 
 use crate::core::coordinate::busy::BusyTime;
 use crate::core::coordinate::pipeline::{Pipeline, Pipelines, Unstarted};
-use crate::core::{Core, Origin, TurnState};
+use crate::core::coordinate::{Coordinator, Origin};
+use crate::core::local::turn_state::TurnState;
 use crate::id::PartitionId;
 use crate::layout::View;
 use crate::operation::Failure;
@@ -33,25 +34,25 @@ impl Pipelines {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Fails the requests that have timed out, and lets the others try again. Each tick and each new view does this.
     pub(in crate::core) fn begin_pipeline_round(&mut self, turn: &mut TurnState<'_>) {
         self.watch_ballots(turn);
         self.watch_write_backs(turn);
-        self.pipelines.round += 1;
-        let Some(view) = self.view.clone() else { return };
+        self.state.pipelines.round += 1;
+        let Some(view) = self.local.view.clone() else { return };
         self.watch_handovers(turn, &view);
         self.watch_unflushed(turn, &view);
         self.forget_failed_writes();
         self.forget_old_attempts(turn.now.mono_ms);
-        if self.pipelines.is_empty() {
+        if self.state.pipelines.is_empty() {
             return;
         }
         for partition in PartitionId::all() {
-            if self.pipelines.of(partition).is_empty() {
+            if self.state.pipelines.of(partition).is_empty() {
                 continue;
             }
-            let mut all = self.pipelines.take(partition);
+            let mut all = self.state.pipelines.take(partition);
             for pipeline in &mut all {
                 self.extend_deadlines(turn, &view, partition, pipeline);
                 pipeline.unstarted.retain(|waiting| {
@@ -63,15 +64,15 @@ impl Core {
                 });
                 pipeline.released = pipeline.released.min(pipeline.unstarted.len());
             }
-            self.pipelines.put_back(partition, all);
-            self.pipelines.wake(partition);
+            self.state.pipelines.put_back(partition, all);
+            self.state.pipelines.wake(partition);
         }
     }
 
     /// Gives the requests of local clients more time where they need it. A node that has forwarded a request keeps its own deadline.
     fn extend_deadlines(&self, turn: &TurnState<'_>, view: &View, partition: PartitionId, pipeline: &mut Pipeline) {
         // A step and a job end by themselves, so their time does not count.
-        let is_paused = self.is_in_step(partition) || self.jobs.is_busy(partition);
+        let is_paused = self.local.is_in_step(partition) || self.local.jobs.is_busy(partition);
         let has_lost_coordinator = pipeline.destination.take_if(|node| !view.alive.contains(node)).is_some();
         let has_overdue_owner = view.replicas(partition).serving.iter().any(|node| view.is_overdue(*node));
         for waiting in &mut pipeline.unstarted {
@@ -99,7 +100,7 @@ impl Core {
         let has_waited_here = waiting.asked_in_round.is_some();
         if has_waited_here
             && self.lacks_session(request)
-            && let (Some(session), Some(clock)) = (&request.session, self.clock(request.partition))
+            && let (Some(session), Some(clock)) = (&request.session, self.local.clock(request.partition))
         {
             Failure::Behind { missing: clock.lacking(session).events() }
         } else if task.is_in_term {

@@ -2,15 +2,15 @@
 
 use crate::context::Context;
 use crate::core::coordinate::read::MergedRead;
-use crate::core::coordinate::{Awaited, Caller};
-use crate::core::{Core, TurnState};
+use crate::core::coordinate::{Awaited, Caller, Coordinator};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 use crate::message::{KeyState, Ticket};
 use crate::partition::KeyView;
 use crate::quorum::{AckLevel, Part};
 use crate::store::Txn;
 
-impl Core {
+impl Coordinator<'_> {
     /// Handles a node's answer to a read. It has no `state` if that node's digest is the same as this node's.
     pub(in crate::core) fn on_fetched(
         &mut self,
@@ -21,7 +21,7 @@ impl Core {
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
-        let stands_in = self.role_of(from, partition) == Part::StandIn;
+        let stands_in = self.local.role_of(from, partition) == Part::StandIn;
         // A node that is an owner only in this node's view does not count.
         let denies_ownership = !stands_in && claimed_role == Part::StandIn;
         let clock = state.as_ref().map(|(_, clock)| clock);
@@ -31,21 +31,21 @@ impl Core {
         if !denies_ownership {
             self.on_write_back_answer(turn, from, partition, ticket, clock);
         }
-        let has_whole_copy = self.is_readable_owner(partition);
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        let has_whole_copy = self.local.is_readable_owner(partition);
+        let Some(pending) = self.state.pending_requests.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         // Each node counts once.
         if pending.receipt.contains(from) || pending.declined_by.contains(&from) {
             return;
         }
         let partition = pending.partition;
-        let Some(local) = self.partitions.get(partition) else { return };
-        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
+        let Some(copy) = self.local.partitions.get(partition) else { return };
+        let sees_owner = self.local.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let has_owner_answered = pending.receipt.nodes(Part::Owner).next().is_some();
 
         // This node's state of the key is not loaded yet, so it will include writes that have arrived during the read.
         if !has_whole_copy && reading.merged_state.is_none() {
-            reading.stand_in_clock.union(local.clock());
+            reading.stand_in_clock.union(copy.clock());
         }
         // An owner has come into reach since the read began. Its answer would make the result count as whole,
         // though the stand-ins may have writes without those before them.
@@ -69,12 +69,12 @@ impl Core {
             // A copy that is not an owner's may have a write without those before it.
             let is_left_out = claimed_role == Part::StandIn && has_owner;
             if differs && !is_left_out {
-                if reading.merged_state.is_none() && local.is_in_step() {
+                if reading.merged_state.is_none() && copy.is_in_step() {
                     return self.restart_merged_read(turn, ticket);
                 }
                 if reading.merged_state.is_none() {
-                    let txn = Txn::new(turn.store, &self.table);
-                    let Ok(Some(own)) = local.view(&txn, &reading.request.key, reading.read()) else {
+                    let txn = Txn::new(turn.store, &self.local.table);
+                    let Ok(Some(own)) = copy.view(&txn, &reading.request.key, reading.read()) else {
                         // Too large to be compared, or damaged.
                         return self.on_declined(turn, from, ticket);
                     };
@@ -88,7 +88,7 @@ impl Core {
         let is_empty_stand_in = stands_in && their_digest == 0;
         // A bootstrapping node does not count while an owner is reachable.
         let is_bootstrapping =
-            sees_owner && self.view.as_ref().is_some_and(|view| view.replicas(partition).filling.contains(&from));
+            sees_owner && self.local.view.as_ref().is_some_and(|view| view.replicas(partition).filling.contains(&from));
         if is_empty_stand_in || denies_ownership || is_bootstrapping {
             self.on_declined(turn, from, ticket);
         } else {
@@ -111,7 +111,7 @@ impl Core {
 
     /// Returns a read to its pipeline, because a step has begun and this node has no state to merge.
     fn restart_merged_read(&mut self, turn: &TurnState<'_>, ticket: Ticket) {
-        let Some(pending) = self.pending_requests.remove(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
         let Awaited::Read(reading) = pending.awaited else { return };
         let mut again = self.unstarted(turn, Caller::Answer(pending.origin), Box::new(reading.request));
         again.deadline_ms = pending.deadline_ms;

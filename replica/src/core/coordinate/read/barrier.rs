@@ -9,11 +9,12 @@
 use smallvec::SmallVec;
 
 use crate::context::Context;
-use crate::core::bundles::MAX_ITEM_BYTES;
-use crate::core::coordinate::Task;
+use crate::core::Action;
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::read::is_of_one_key;
-use crate::core::{Action, Core, Origin, TurnState};
+use crate::core::coordinate::{Coordinator, Origin, Task};
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::bundles::MAX_ITEM_BYTES;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
@@ -170,7 +171,7 @@ impl Barrier {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns whether a client's read may use this node's copy behind the coordinator's clock, instead of being forwarded.
     #[inline]
     pub(in crate::core::coordinate) fn may_read_copy(&self, coordinator: NodeId, read: &Unstarted) -> bool {
@@ -178,17 +179,17 @@ impl Core {
         let runs_on_any_owner = match &request.operation {
             // A read that has asked its coordinator has passed this test.
             Operation::Read(Read::Call(call)) if read.barrier.follows.is_none() => {
-                self.procedures.may_look_on_any_owner(&call.0)
+                self.local.procedures.may_look_on_any_owner(&call.0)
             }
             Operation::Read(_) => true,
             _ => false,
         };
         // Without checksums, a record that this copy has lost would go unnoticed.
         runs_on_any_owner
-            && self.bundles.has_clock_items
+            && self.replication.bundles.has_clock_items
             && matches!(read.caller.origin(), Origin::Client(_))
             && request.key.len() <= MAX_ITEM_BYTES
-            && self.partitions.get(request.partition).is_some_and(|local| local.tree().is_some())
+            && self.local.partitions.get(request.partition).is_some_and(|copy| copy.tree().is_some())
             && self.is_quorum_with(coordinator, request)
     }
 
@@ -205,12 +206,12 @@ impl Core {
         barrier.follows = Some(last_forwarded);
         barrier.asked_ms = turn.now.mono_ms;
         barrier.asked.push(Asked { node: coordinator, report: Report::Awaited, shared_events: None });
-        let member = self.bundles.index_of(coordinator).expect("the partition uses bundles");
-        self.bundles.add(member, request.partition, |bundle, _| {
+        let member = self.replication.bundles.index_of(coordinator).expect("the partition uses bundles");
+        self.replication.bundles.add(member, request.partition, |bundle, _| {
             bundle.add_clock_query(request.partition, barrier.ticket, Some(&request.key));
         });
-        self.bundles.send_if_full(turn.out);
-        self.hedges.start(request.partition, barrier.ticket, turn.now.mono_ms);
+        self.replication.bundles.send_if_full(turn.out);
+        self.state.hedges.start(request.partition, barrier.ticket, turn.now.mono_ms);
     }
 
     /// Returns the nodes that have answered a read or still can. Stand-ins are among them only if the owners are too few.
@@ -223,8 +224,8 @@ impl Core {
             Some(Report::Awaited) | None => view.alive.contains(node) && !(may_shrink && view.is_impaired(*node)),
         };
         let mut possible: Nodes = replicas.serving.iter().copied().filter(is_possible).collect();
-        if !possible.contains(&self.me.node) {
-            possible.push(self.me.node);
+        if !possible.contains(&self.local.me.node) {
+            possible.push(self.local.me.node);
         }
         if possible.len() < usize::from(task.required_quorum.nodes) {
             let stand_ins = view.stand_ins_on(task.route()).into_iter();
@@ -243,7 +244,7 @@ impl Core {
     ) -> Nodes {
         let replicas = view.replicas_on(task.route());
         let possible = self.possible_nodes(view, task, barrier);
-        let mut expected = barrier.nodes_with(self.me.node, |_| true);
+        let mut expected = barrier.nodes_with(self.local.me.node, |_| true);
         expected.retain(|node| possible.contains(node));
         let asked_before = barrier.asked.len();
         loop {
@@ -257,7 +258,7 @@ impl Core {
             expected.push(node);
         }
         if barrier.asked.len() > asked_before && expected.len() < possible.len() {
-            self.hedges.start(task.partition, barrier.ticket, turn.now.mono_ms);
+            self.state.hedges.start(task.partition, barrier.ticket, turn.now.mono_ms);
         }
         possible
     }
@@ -267,19 +268,21 @@ impl Core {
         let partition = task.partition;
         if barrier.awaited().next().is_none() {
             barrier.asked_ms = turn.now.mono_ms;
-            barrier.own_events = self.clock(partition).map_or(0, Context::len);
+            barrier.own_events = self.local.clock(partition).map_or(0, Context::len);
         }
         barrier.asked.push(Asked { node, report: Report::Awaited, shared_events: None });
         // A clock in a bundle does not wait for a flush, so it cannot show that a result is durable on its node.
-        let may_use_bundle = self.bundles.has_clock_items
-            && self.bundles.owners(partition).is_some()
+        let may_use_bundle = self.replication.bundles.has_clock_items
+            && self.replication.bundles.owners(partition).is_some()
             && !task.required_quorum.write_back
             && task.required_quorum.locality == Locality::Cluster;
-        if may_use_bundle && let Some(member) = self.bundles.index_of(node) {
-            self.bundles.add(member, partition, |bundle, _| bundle.add_clock_query(partition, barrier.ticket, None));
-            self.bundles.send_if_full(turn.out);
+        if may_use_bundle && let Some(member) = self.replication.bundles.index_of(node) {
+            self.replication
+                .bundles
+                .add(member, partition, |bundle, _| bundle.add_clock_query(partition, barrier.ticket, None));
+            self.replication.bundles.send_if_full(turn.out);
         } else {
-            self.bundles.send_before(partition, turn.out);
+            self.replication.bundles.send_before(partition, turn.out);
             turn.out.push(Action::Send(node, Message::clock_query(barrier.ticket, partition)));
         }
     }
@@ -294,18 +297,20 @@ impl Core {
         read: &mut Unstarted,
     ) -> Passage {
         let can_merge = is_of_one_key(&read.request);
-        let (true, Some(local)) = (self.is_readable_owner(task.partition), self.partitions.get(task.partition)) else {
+        let (true, Some(copy)) =
+            (self.local.is_readable_owner(task.partition), self.local.partitions.get(task.partition))
+        else {
             return if can_merge { Passage::Merge } else { Passage::NeedsWholeCopy };
         };
         let barrier = &mut read.barrier;
         for asked in &mut barrier.asked {
-            if matches!(&asked.report, Report::Ahead(clock) if local.clock().has_all_of(clock)) {
+            if matches!(&asked.report, Report::Ahead(clock) if copy.clock().has_all_of(clock)) {
                 asked.report = Report::Covered;
             }
         }
         let replicas = view.replicas_on(task.route());
         let need = task.required_quorum;
-        let mut covered = barrier.nodes_with(self.me.node, |report| *report == Report::Covered);
+        let mut covered = barrier.nodes_with(self.local.me.node, |report| *report == Report::Covered);
         let is_behind = barrier.asked.iter().any(|asked| matches!(asked.report, Report::Ahead(_)));
         if !is_behind && replicas.has_enough_owners(need, &covered) {
             return Passage::Passed;
@@ -313,7 +318,7 @@ impl Core {
 
         let mut can_catch_up = true;
         if is_behind {
-            let is_far_behind = local.is_far_behind();
+            let is_far_behind = copy.is_far_behind();
             can_catch_up = self.pull_for_barrier(turn, view, task.partition, barrier);
             let pull_began_ms = *barrier.pull_began_ms.get_or_insert(turn.now.mono_ms);
             let wait_ms = (task.timeout_ms / 2).min(MAX_PULL_WAIT_MS);
@@ -358,10 +363,12 @@ impl Core {
     ) -> bool {
         let mut can_catch_up = true;
         for asked in &barrier.asked {
-            let (Report::Ahead(clock), Some(local)) = (&asked.report, self.partitions.get(partition)) else { continue };
-            if !view.alive.contains(&asked.node) || local.is_far_behind() || local.is_blocked_on(clock) {
+            let (Report::Ahead(clock), Some(copy)) = (&asked.report, self.local.partitions.get(partition)) else {
+                continue;
+            };
+            if !view.alive.contains(&asked.node) || copy.is_far_behind() || copy.is_blocked_on(clock) {
                 can_catch_up = false;
-            } else if local.is_behind(asked.node, clock) {
+            } else if copy.is_behind(asked.node, clock) {
                 self.pull_if_lacking(turn, partition, asked.node, clock);
             }
         }
@@ -378,24 +385,24 @@ impl Core {
         ticket: Ticket,
         report: &ClockReport,
     ) -> bool {
-        let Some(local) = self.partitions.get(partition) else { return false };
-        let is_equal = *local.clock() == report.clock;
-        if !is_equal && !local.clock().has_all_of(&report.clock) {
+        let Some(copy) = self.local.partitions.get(partition) else { return false };
+        let is_equal = *copy.clock() == report.clock;
+        if !is_equal && !copy.clock().has_all_of(&report.clock) {
             return false;
         }
-        let Some(barrier) = self.pipelines.barrier_mut(partition, ticket) else { return true };
+        let Some(barrier) = self.state.pipelines.barrier_mut(partition, ticket) else { return true };
         let Some(index) = barrier.asked.iter().position(|it| it.node == from && it.report == Report::Awaited) else {
             return true;
         };
         barrier.asked[index].report = Report::Covered;
         if index == 0 && barrier.follows.is_some() {
             // Equal clocks mean equal data, unless one copy is damaged. The coordinator's then answers.
-            let differs = is_equal && report.checksum.is_some() && report.checksum != local.checksum();
+            let differs = is_equal && report.checksum.is_some() && report.checksum != copy.checksum();
             barrier.coordinator_wall_ms = if differs { None } else { Some(report.wall_ms) };
         }
         let has_missed_write = !is_equal && report.clock.len() < barrier.own_events;
-        self.hedges.record_latency(turn.now.mono_ms.saturating_sub(barrier.asked_ms));
-        self.pipelines.wake(partition);
+        self.state.hedges.record_latency(turn.now.mono_ms.saturating_sub(barrier.asked_ms));
+        self.state.pipelines.wake(partition);
         if has_missed_write {
             self.start_read_repair(turn, partition, from);
         }
@@ -411,9 +418,9 @@ impl Core {
         ticket: Ticket,
         clock: Option<&Context>,
     ) -> bool {
-        let is_owner = self.role_of(from, partition) == Part::Owner;
-        let (Some(local), Some(barrier)) =
-            (self.partitions.get(partition), self.pipelines.barrier_mut(partition, ticket))
+        let is_owner = self.local.role_of(from, partition) == Part::Owner;
+        let (Some(copy), Some(barrier)) =
+            (self.local.partitions.get(partition), self.state.pipelines.barrier_mut(partition, ticket))
         else {
             return false;
         };
@@ -424,36 +431,25 @@ impl Core {
             asked.report = Report::Declined;
             return true;
         };
-        let is_covered = local.clock().has_all_of(clock);
+        let is_covered = copy.clock().has_all_of(clock);
         asked.report = if is_covered { Report::Covered } else { Report::Ahead(Box::new(clock.clone())) };
-        let has_all = clock.has_all_of(local.clock());
+        let has_all = clock.has_all_of(copy.clock());
         if has_all {
-            asked.shared_events = Some(local.clock().len());
+            asked.shared_events = Some(copy.clock().len());
         }
         // A coordinator pulls for itself when the read's turn comes.
         let needs_repair = match is_covered {
             true => !has_all && clock.len() < barrier.own_events,
             false => !has_all || barrier.follows.is_some(),
         };
-        self.hedges.record_latency(turn.now.mono_ms.saturating_sub(barrier.asked_ms));
+        self.state.hedges.record_latency(turn.now.mono_ms.saturating_sub(barrier.asked_ms));
         if needs_repair && is_owner {
             self.start_read_repair(turn, partition, from);
         }
         true
     }
 
-    /// Exchanges clocks with a node whose copy differs, at most once per tick. Each then pulls all that it lacks, because the
-    /// repair of a single key could store a part of a write.
-    pub(super) fn start_read_repair(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, with: NodeId) {
-        if let Some(view) = self.view.clone()
-            && !self.jobs.is_busy(partition)
-            && self.read_repairs.insert((partition, with))
-        {
-            self.send_clock(turn, &view, partition, with, true);
-        }
-    }
-
     pub(in crate::core::coordinate) fn failure_of_barrier(&self, task: Task, barrier: &Barrier) -> Failure {
-        self.no_quorum(task.partition, task.required_quorum, barrier.covered(self.me.node).into_vec(), false)
+        self.no_quorum(task.partition, task.required_quorum, barrier.covered(self.local.me.node).into_vec(), false)
     }
 }

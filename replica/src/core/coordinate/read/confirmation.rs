@@ -7,21 +7,21 @@
 //! A round handles no failure. If a summary differs or a peer is slow, it confirms less, and the reads become requests.
 //! (Model: `tests/tests/models/read_order.rs`.)
 
-mod reads;
 mod summary;
 
 use std::collections::VecDeque;
 
 use smallvec::SmallVec;
+use summary::Sums;
 
-use crate::core::bundles::{Bundles, MemberIndex, Owners};
-use crate::core::{Core, Now, TICK_MS, TurnState};
+use crate::core::coordinate::{Coordinator, CoordinatorState};
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::bundles::{Bundles, MemberIndex, Owners};
+use crate::core::{Now, TICK_MS};
 use crate::id::PartitionId;
 use crate::message::Ticket;
 use crate::pack::bundle::summary::{Extent, SummaryReport};
 use crate::quorum::Quorum;
-
-use summary::Sums;
 
 /// The size of the read quorum that a confirmation stands for.
 const QUORUM: u8 = 2;
@@ -48,13 +48,13 @@ pub struct Confirmation {
 
 impl Confirmation {
     /// Returns whether it has the partitions of every coordinator.
-    fn is_complete(&self) -> bool {
+    pub(in crate::core) fn is_complete(&self) -> bool {
         self.only_partition.is_none() && self.coordinators.len() == self.reachable_owners as usize
     }
 
     /// Returns the wall-clock time of a partition's coordinator, which decides what has expired. `None` if it is not confirmed.
     #[inline]
-    fn wall_ms(&self, bundles: &Bundles, partition: PartitionId, now: Now) -> Option<u64> {
+    pub(in crate::core) fn wall_ms(&self, bundles: &Bundles, partition: PartitionId, now: Now) -> Option<u64> {
         if self.only_partition.is_some_and(|only| only != partition) {
             return None;
         }
@@ -89,9 +89,9 @@ struct Pause {
 
 /// The rounds of a core.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Confirmations {
+pub(in crate::core::coordinate) struct Confirmations {
     /// Whether all nodes have [`Capabilities::CONFIRMATIONS`](crate::Capabilities::CONFIRMATIONS).
-    pub(in crate::core) is_enabled: bool,
+    pub(in crate::core::coordinate) is_enabled: bool,
     /// Counts the changes of the routes and of the rules. Each voids all confirmations.
     epoch: u64,
     /// See [`Core::set_rules_version`].
@@ -105,7 +105,7 @@ pub(in crate::core) struct Confirmations {
 
 impl Confirmations {
     /// Ends all rounds and voids all confirmations, because the members or their routes change.
-    pub(in crate::core) fn reset(&mut self) {
+    pub(in crate::core::coordinate) fn reset(&mut self) {
         while !self.rounds.is_empty() {
             self.end(0);
         }
@@ -150,34 +150,47 @@ fn extent_of(only_partition: Option<PartitionId>) -> Extent {
     if only_partition.is_some() { Extent::Partition } else { Extent::Core }
 }
 
-impl Core {
-    /// Sets the version of the application's rules from keys to partitions. Nodes with different ones confirm nothing to each other,
-    /// because one of them looks for keys where they no longer are.
-    #[doc(hidden)]
+impl CoordinatorState {
+    /// See [`Core::set_rules_version`](crate::Core::set_rules_version).
     #[inline]
-    pub fn set_rules_version(&mut self, version: u64) {
+    pub(in crate::core) fn set_rules_version(&mut self, version: u64) {
         if self.confirmations.rules_version != version {
             self.confirmations.rules_version = version;
             self.confirmations.reset();
         }
     }
 
-    /// Asks for a confirmation of one partition, or of all that this core has, for reads with this quorum that have already arrived.
-    /// The round ends in [`Core::take_confirmation`], at the latest when a read would hedge. The shell must send the bundles.
-    ///
-    /// Returns `None` if nothing can be confirmed now.
-    #[doc(hidden)]
-    pub fn confirm(&mut self, now: Now, only_partition: Option<PartitionId>, quorum: Quorum) -> Option<RoundId> {
-        if !self.confirmations.is_enabled {
+    /// See [`Core::take_confirmation`](crate::Core::take_confirmation).
+    #[inline]
+    pub(in crate::core) fn take_confirmation(&mut self) -> Option<(RoundId, Confirmation)> {
+        self.confirmations.ended.pop_front()
+    }
+
+    /// Returns whether the routes and the rules are still those of a confirmation.
+    #[inline]
+    pub(in crate::core) fn holds_confirmation(&self, confirmation: &Confirmation) -> bool {
+        confirmation.epoch == self.confirmations.epoch
+    }
+}
+
+impl Coordinator<'_> {
+    /// See [`Core::confirm`](crate::Core::confirm).
+    pub(in crate::core) fn confirm(
+        &mut self,
+        now: Now,
+        only_partition: Option<PartitionId>,
+        quorum: Quorum,
+    ) -> Option<RoundId> {
+        if !self.state.confirmations.is_enabled {
             return None;
         }
         // The reports find this core by a partition of its own.
-        let address = only_partition.or_else(|| self.share().next())?;
+        let address = only_partition.or_else(|| self.local.share().next())?;
         let owners = self.owners_for_quorum_of(QUORUM, address, quorum)?;
 
         // Queries that have not left yet are answered after these reads have arrived, too.
-        if let Some(last) = self.confirmations.rounds.back()
-            && last.generation == self.bundles.generation()
+        if let Some(last) = self.state.confirmations.rounds.back()
+            && last.generation == self.replication.bundles.generation()
             && last.confirmation.only_partition == only_partition
         {
             return Some(RoundId(last.ticket));
@@ -203,20 +216,22 @@ impl Core {
             return None;
         }
 
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         for member in &awaited {
-            self.bundles.add(*member, address, |bundle, _| bundle.add_summary_query(address, ticket, extent));
+            self.replication
+                .bundles
+                .add(*member, address, |bundle, _| bundle.add_summary_query(address, ticket, extent));
         }
-        self.hedges.start(address, ticket, now.mono_ms);
+        self.state.hedges.start(address, ticket, now.mono_ms);
         let confirmation = Confirmation {
-            epoch: self.confirmations.epoch,
+            epoch: self.state.confirmations.epoch,
             only_partition,
             reachable_owners: owners.alive.count_ones(),
             coordinators: SmallVec::new(),
         };
-        self.confirmations.rounds.push_back(Round {
+        self.state.confirmations.rounds.push_back(Round {
             ticket,
-            generation: self.bundles.generation(),
+            generation: self.replication.bundles.generation(),
             asked_ms: now.mono_ms,
             awaited,
             own_member,
@@ -226,15 +241,8 @@ impl Core {
         Some(RoundId(ticket))
     }
 
-    /// Takes the result of a round that has ended.
-    #[doc(hidden)]
-    #[inline]
-    pub fn take_confirmation(&mut self) -> Option<(RoundId, Confirmation)> {
-        self.confirmations.ended.pop_front()
-    }
-
     fn owns_every_partition(&self, owners: &Owners) -> bool {
-        let members = self.bundles.members.len();
+        let members = self.replication.bundles.members.len();
         members <= MAX_MEMBERS && owners.others().count() + 1 == members
     }
 
@@ -243,8 +251,10 @@ impl Core {
         let mut peers = SmallVec::new();
         for position in owners.others() {
             let member = owners.member(position);
-            let is_prompt = owners.is_alive(position) && !self.is_slow(self.bundles.node(member));
-            if is_prompt && self.bundles.has_room(member) && !self.confirmations.is_paused(member, extent, now.mono_ms)
+            let is_prompt = owners.is_alive(position) && !self.is_slow(self.replication.bundles.node(member));
+            if is_prompt
+                && self.replication.bundles.has_room(member)
+                && !self.state.confirmations.is_paused(member, extent, now.mono_ms)
             {
                 peers.push(member);
             }
@@ -263,7 +273,7 @@ impl Core {
     ) {
         let only_partition = if extent == Extent::Partition { Some(address) } else { None };
         let mut report = SummaryReport { wall_ms: turn.now.wall_ms, ..SummaryReport::default() };
-        if let Some(owners) = self.bundles.owners(address)
+        if let Some(owners) = self.replication.bundles.owners(address)
             && owners.position(sender).is_some()
         {
             if let Some(own) = self.summary(only_partition, owners.member(owners.own)) {
@@ -274,8 +284,8 @@ impl Core {
                 report.followed = Some(senders.followed());
             }
         }
-        self.bundles.add(sender, address, |bundle, _| bundle.add_summary(address, ticket, &report));
-        self.bundles.send_if_full(turn.out);
+        self.replication.bundles.add(sender, address, |bundle, _| bundle.add_summary(address, ticket, &report));
+        self.replication.bundles.send_if_full(turn.out);
     }
 
     /// Compares a peer's report with this node's clocks, which have all the deltas that were sent before it.
@@ -286,8 +296,8 @@ impl Core {
         ticket: Ticket,
         report: &SummaryReport,
     ) {
-        let Some(index) = self.confirmations.position(ticket) else { return };
-        let round = &self.confirmations.rounds[index];
+        let Some(index) = self.state.confirmations.position(ticket) else { return };
+        let round = &self.state.confirmations.rounds[index];
         if !round.awaited.contains(&sender) {
             return;
         }
@@ -300,12 +310,12 @@ impl Core {
         // One partition has one coordinator.
         let is_complete = if extent == Extent::Core { has_senders && has_own } else { has_senders || has_own };
         if is_complete {
-            self.confirmations.pauses.retain(|pause| pause.member != sender || pause.extent != extent);
+            self.state.confirmations.pauses.retain(|pause| pause.member != sender || pause.extent != extent);
         } else {
-            self.confirmations.pause(sender, extent, turn.now.mono_ms);
+            self.state.confirmations.pause(sender, extent, turn.now.mono_ms);
         }
 
-        let round = &mut self.confirmations.rounds[index];
+        let round = &mut self.state.confirmations.rounds[index];
         let coordinators = &mut round.confirmation.coordinators;
         if has_senders {
             coordinators.push((sender, report.wall_ms.wrapping_sub(turn.now.wall_ms).cast_signed()));
@@ -315,21 +325,21 @@ impl Core {
         }
         round.awaited.retain(|member| *member != sender);
         if round.awaited.is_empty() {
-            self.hedges.finish(ticket, turn.now.mono_ms.saturating_sub(asked_ms));
-            self.confirmations.end(index);
+            self.state.hedges.finish(ticket, turn.now.mono_ms.saturating_sub(asked_ms));
+            self.state.confirmations.end(index);
         }
     }
 
     /// Ends a round without the peers that are slow, so that the requests of its reads avoid them. Returns whether there is such a round.
     pub(in crate::core::coordinate) fn give_up_round(&mut self, now: Now, ticket: Ticket) -> bool {
-        let Some(index) = self.confirmations.position(ticket) else { return false };
-        let round = &self.confirmations.rounds[index];
+        let Some(index) = self.state.confirmations.position(ticket) else { return false };
+        let round = &self.state.confirmations.rounds[index];
         for member in &round.awaited {
-            self.hedges.mark_slow(self.bundles.node(*member));
+            self.state.hedges.mark_slow(self.replication.bundles.node(*member));
         }
         // Its reports will be ignored, and without such samples the estimate could never rise.
-        self.hedges.record_latency(now.mono_ms.saturating_sub(round.asked_ms) + 1);
-        self.confirmations.end(index);
+        self.state.hedges.record_latency(now.mono_ms.saturating_sub(round.asked_ms) + 1);
+        self.state.confirmations.end(index);
         true
     }
 }

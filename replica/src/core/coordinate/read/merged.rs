@@ -6,10 +6,11 @@
 use crdt::rules::number;
 
 use crate::context::Context;
+use crate::core::Action;
 use crate::core::coordinate::read::WriteBack;
-use crate::core::coordinate::{Awaited, PendingRequest, Task};
-use crate::core::durability::WaitFor;
-use crate::core::{Action, Core, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
+use crate::core::local::durability::WaitFor;
+use crate::core::local::turn_state::TurnState;
 use crate::error::StoreError;
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Ticket};
@@ -74,7 +75,7 @@ impl MergedRead {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Reads this node's state of a key. A job may have `found` the result already.
     pub(super) fn read_own_state(
         &mut self,
@@ -86,39 +87,39 @@ impl Core {
         let Request { partition, key, operation: Operation::Read(read), .. } = request else {
             return Err(Failure::NotUnderstood);
         };
-        let stands_in = self.role_of(self.me.node, *partition) == Part::StandIn;
-        if !stands_in && !self.can_be_read(*partition) {
+        let stands_in = self.local.role_of(self.local.me.node, *partition) == Part::StandIn;
+        if !stands_in && !self.local.can_be_read(*partition) {
             // The copy is left out, so the other nodes' states merge into an empty one.
             let state = Some(Box::new(KeyView::empty(key, read)));
             return Ok(OwnState { found: Found::default(), digest: 0, state, clock: Context::new() });
         }
         let procedure = self.prepare_procedure(turn, read);
         let now_ms = turn.now.wall_ms;
-        self.transact_within(turn, *partition, budget, |local, txn| {
-            let clock = local.clock().clone();
+        self.local.transact_within(turn, *partition, budget, |copy, txn| {
+            let clock = copy.clock().clone();
             if let Some(found) = found {
-                return Ok(OwnState { found, digest: local.read_digest(txn, key, read)?, state: None, clock });
+                return Ok(OwnState { found, digest: copy.read_digest(txn, key, read)?, state: None, clock });
             }
             // For a whole key, a later merge uses the state at that time.
-            let (mut found, digest, state) = local.read_for_quorum(txn, key, read, now_ms)?;
+            let (mut found, digest, state) = copy.read_for_quorum(txn, key, read, now_ms)?;
             // The cell shows whether a stand-in holds the whole string.
             let is_summary = matches!(read, Read::Summary | Read::Call(_));
             if stands_in && is_summary && found.kind == Some(CellKind::Value) {
-                found.cells = local.read(txn, key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
+                found.cells = copy.read(txn, key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
             }
-            Ok(OwnState { found: procedure.run(local, txn, found)?, digest, state, clock })
+            Ok(OwnState { found: procedure.run(copy, txn, found)?, digest, state, clock })
         })
     }
 
     /// Makes a read pending, asks the other nodes, and counts this node's own result.
     pub(super) fn start_merged_read(&mut self, turn: &mut TurnState<'_>, task: Task, request: Request, own: OwnState) {
         let partition = task.partition;
-        let stands_in = self.role_of(self.me.node, partition) == Part::StandIn;
-        let is_readable = self.is_readable_owner(partition);
+        let stands_in = self.local.role_of(self.local.me.node, partition) == Part::StandIn;
+        let is_readable = self.local.is_readable_owner(partition);
         let omits_own_copy = !stands_in && !is_readable;
         // A stand-in counts only if it has data and no owner is reachable.
         let stands_in_with_data = stands_in && own.digest != 0;
-        let counts = is_readable || (stands_in_with_data && !self.sees_owner(partition));
+        let counts = is_readable || (stands_in_with_data && !self.local.sees_owner(partition));
         let reading = MergedRead {
             request,
             local_result: Found { seen: self.session_clock(partition, task.has_session), ..own.found },
@@ -131,45 +132,48 @@ impl Core {
             merged_state: own.state,
             asked: Vec::new(),
         };
-        let ticket = self.new_ticket();
-        let reservation = Some(self.read_budget.reserve(reading.kept_bytes()));
+        let ticket = self.local.new_ticket();
+        let reservation = Some(self.local.read_budget.reserve(reading.kept_bytes()));
         let awaited = Awaited::Read(Box::new(reading));
-        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
+        self.state.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(turn, awaited) });
 
         // Asking all at once would let the quickest decide, and reads would show a value and miss it in turn.
         let mut candidates = self.candidates(task.route());
-        candidates.retain(|node| *node != self.me.node);
+        candidates.retain(|node| *node != self.local.me.node);
         let owners_needed = usize::from(task.required_quorum.max_count()) - usize::from(is_readable);
-        let is_settled = self.view.as_ref().is_some_and(|view| view.replicas_on(task.route()).is_healthy(&view.alive));
+        let is_settled =
+            self.local.view.as_ref().is_some_and(|view| view.replicas_on(task.route()).is_healthy(&view.alive));
         if is_settled && candidates.len() > owners_needed {
-            candidates.sort_by_key(|node| self.hedges.is_slow(*node));
+            candidates.sort_by_key(|node| self.state.hedges.is_slow(*node));
             candidates.truncate(owners_needed);
-            self.hedges.start(partition, ticket, turn.now.mono_ms);
+            self.state.hedges.start(partition, ticket, turn.now.mono_ms);
         }
         self.ask_for_states(turn, ticket, &candidates);
         // Last, because this node's own response may already end the pending request.
         if counts {
-            self.count_response(turn, self.me.node, ticket, AckLevel::Memory);
-        } else if let Some(pending) = self.pending_requests.get_mut(&ticket) {
-            pending.declined_by.push(self.me.node);
+            self.count_response(turn, self.local.me.node, ticket, AckLevel::Memory);
+        } else if let Some(pending) = self.state.pending_requests.get_mut(&ticket) {
+            pending.declined_by.push(self.local.me.node);
             self.try_finish(turn, ticket);
         }
     }
 
     /// Asks every candidate of a merged read that has not been asked, including new ones.
     pub(in crate::core::coordinate) fn query_remaining(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        if let Some(pending @ PendingRequest { awaited: Awaited::Read(_), .. }) = self.pending_requests.get(&ticket) {
+        if let Some(pending @ PendingRequest { awaited: Awaited::Read(_), .. }) =
+            self.state.pending_requests.get(&ticket)
+        {
             let candidates = self.candidates(pending.route());
             self.ask_for_states(turn, ticket, &candidates);
         }
     }
 
     fn ask_for_states(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, nodes: &[NodeId]) {
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.awaited else { return };
-        self.bundles.send_before(pending.partition, turn.out);
+        self.replication.bundles.send_before(pending.partition, turn.out);
         for &node in nodes {
-            if node != self.me.node && !reading.asked.contains(&node) {
+            if node != self.local.me.node && !reading.asked.contains(&node) {
                 reading.asked.push(node);
                 let key = ByteString(reading.request.key.clone());
                 let fetch =
@@ -193,7 +197,7 @@ impl Core {
         let found = if let Some(view) = reading.merged_state.take_if(|_| has_merged) {
             shown_clock.union(&view.clock);
             for node in receipt.all() {
-                if node != self.me.node {
+                if node != self.local.me.node {
                     self.start_read_repair(turn, partition, node);
                 }
             }
@@ -227,7 +231,7 @@ impl Core {
             return self.start_write_back(turn, partition, write_back);
         }
         let answer = origin.answer(Answer::Found(Found { receipt, ..result }));
-        self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer);
+        self.local.emit_after(turn, WaitFor::Promised(self.local.last_batch_of(partition)), answer);
     }
 
     /// Returns all cells of the merged state, with the reply of the read's procedure.
@@ -259,18 +263,19 @@ impl Core {
         view: &KeyView,
     ) -> Result<ByteString, Failure> {
         let procedure = self.prepare_procedure(turn, reading.read());
-        let run = |local: &mut Partition, txn: &mut Txn<'_>| -> Result<(), RolledBack> {
-            local.repair(txn, &view.state, &view.clock)?;
-            Err(RolledBack(procedure.run(local, txn, Found::default()).map(|found| found.said)))
+        let run = |copy: &mut Partition, txn: &mut Txn<'_>| -> Result<(), RolledBack> {
+            copy.repair(txn, &view.state, &view.clock)?;
+            Err(RolledBack(procedure.run(copy, txn, Found::default()).map(|found| found.said)))
         };
-        let outcome = if reading.omits_own_copy || self.is_in_step(partition) || self.jobs.is_busy(partition) {
-            let store = MemoryStore::new();
-            let mut empty = Partition::load(partition, self.me, self.settings.limits(), &store)?;
-            empty.key_guard = self.key_guard;
-            run(&mut empty, &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))))
-        } else {
-            self.transact(turn, partition, run)
-        };
+        let outcome =
+            if reading.omits_own_copy || self.local.is_in_step(partition) || self.local.jobs.is_busy(partition) {
+                let store = MemoryStore::new();
+                let mut empty = Partition::load(partition, self.local.me, self.local.settings.limits(), &store)?;
+                empty.key_guard = self.local.key_guard;
+                run(&mut empty, &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))))
+            } else {
+                self.local.transact(turn, partition, run)
+            };
         outcome.err().map_or(Err(Failure::NotUnderstood), |RolledBack(reply)| reply)
     }
 }

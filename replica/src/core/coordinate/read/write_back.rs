@@ -1,10 +1,11 @@
 //! Write-back reads, which are answered only once a quorum has their result. No later read then shows less.
 
 use crate::context::Context;
-use crate::core::coordinate::Task;
+use crate::core::Action;
 use crate::core::coordinate::read::{ReadQuorum, is_of_one_key};
-use crate::core::durability::WaitFor;
-use crate::core::{Action, Core, Origin, TurnState};
+use crate::core::coordinate::{Coordinator, Origin, Task};
+use crate::core::local::durability::WaitFor;
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Found, Operation, Request};
@@ -13,7 +14,7 @@ use crate::store::Txn;
 
 /// A read that has been executed.
 #[derive(Debug)]
-pub(in crate::core) struct WriteBack {
+pub(in crate::core::coordinate) struct WriteBack {
     pub(in crate::core::coordinate) origin: Origin,
     pub(super) ticket: Ticket,
     pub(in crate::core::coordinate) began_ms: u64,
@@ -27,7 +28,7 @@ pub(in crate::core) struct WriteBack {
     pub(super) declined_by: Vec<NodeId>,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Answers a read of this node's copy once a quorum has its result.
     pub(super) fn write_back_own_copy(
         &mut self,
@@ -38,7 +39,7 @@ impl Core {
         result: Found,
     ) {
         let partition = task.partition;
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         let write_back = WriteBack {
             origin: task.origin,
             ticket,
@@ -46,7 +47,7 @@ impl Core {
             deadline_ms: turn.now.mono_ms.saturating_add(task.timeout_ms),
             required_quorum: task.required_quorum,
             result,
-            shown_clock: self.clock(partition).cloned().unwrap_or_default(),
+            shown_clock: self.local.clock(partition).cloned().unwrap_or_default(),
             holders: quorum.sharing,
             declined_by: quorum.declined_by.into_vec(),
         };
@@ -56,9 +57,9 @@ impl Core {
         }
         // Durable clocks are reported only once a second, so the nodes are asked, behind the deltas that are on their way.
         let query = self.write_back_query(turn, ticket, request);
-        self.bundles.send_before(partition, turn.out);
+        self.replication.bundles.send_before(partition, turn.out);
         for node in self.candidates(task.route()) {
-            if node != self.me.node {
+            if node != self.local.me.node {
                 turn.out.push(Action::Send(node, query.clone()));
             }
         }
@@ -66,11 +67,11 @@ impl Core {
 
     /// Returns the question whether a node has a result. With the key's digest, a node that lacks other keys can confirm it.
     fn write_back_query(&self, turn: &TurnState<'_>, ticket: Ticket, request: &Request) -> Message {
-        let txn = Txn::new(turn.store, &self.table);
-        if let (Operation::Read(read), Some(local)) = (&request.operation, self.partitions.get(request.partition))
+        let txn = Txn::new(turn.store, &self.local.table);
+        if let (Operation::Read(read), Some(copy)) = (&request.operation, self.local.partitions.get(request.partition))
             && is_of_one_key(request)
-            && !local.has_costly_view(&txn, &request.key, read)
-            && let Ok(digest) = local.read_digest(&txn, &request.key, read)
+            && !copy.has_costly_view(&txn, &request.key, read)
+            && let Ok(digest) = copy.read_digest(&txn, &request.key, read)
         {
             return Message::Fetch(ticket, request.partition, request.key.clone().into(), read.for_peers(), digest);
         }
@@ -78,7 +79,7 @@ impl Core {
     }
 
     fn write_back_mut(&mut self, partition: PartitionId, ticket: Ticket) -> Option<&mut WriteBack> {
-        self.pending_write_backs.get_mut(&partition)?.iter_mut().find(|write_back| write_back.ticket == ticket)
+        self.state.pending_write_backs.get_mut(&partition)?.iter_mut().find(|write_back| write_back.ticket == ticket)
     }
 
     /// Takes a node's answer, which has no clock if its digest is the same.
@@ -99,15 +100,15 @@ impl Core {
     }
 
     pub(super) fn start_write_back(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, write_back: WriteBack) {
-        self.pending_write_backs.entry(partition).or_default().push(write_back);
+        self.state.pending_write_backs.entry(partition).or_default().push(write_back);
         self.try_finish_write_backs(turn, partition);
     }
 
     /// Fails those that have timed out, and asks again for the clocks that the others wait for.
     pub(in crate::core::coordinate) fn watch_write_backs(&mut self, turn: &mut TurnState<'_>) {
-        for partition in self.pending_write_backs.keys().copied().collect::<Vec<_>>() {
+        for partition in self.state.pending_write_backs.keys().copied().collect::<Vec<_>>() {
             self.try_finish_write_backs(turn, partition);
-            if self.pending_write_backs.contains_key(&partition) {
+            if self.state.pending_write_backs.contains_key(&partition) {
                 self.request_peer_clocks(turn, partition);
             }
         }
@@ -118,37 +119,40 @@ impl Core {
         turn: &mut TurnState<'_>,
         partition: PartitionId,
     ) {
-        let Some(view) = self.view.clone() else { return };
-        for write_back in self.pending_write_backs.remove(&partition).unwrap_or_default() {
+        let Some(view) = self.local.view.clone() else { return };
+        for write_back in self.state.pending_write_backs.remove(&partition).unwrap_or_default() {
             let route = Route { partition, locality: write_back.required_quorum.locality };
             let candidates = self.candidates(route);
-            let local = self.partitions.get(partition);
+            let copy = self.local.partitions.get(partition);
             let has_result = |node: &NodeId| {
-                let clock = local.and_then(|local| match *node == self.me.node {
-                    true => Some(local.clock()),
-                    false => local.peers.get(node).map(|peer| &peer.clock),
+                let clock = copy.and_then(|copy| match *node == self.local.me.node {
+                    true => Some(copy.clock()),
+                    false => copy.peers.get(node).map(|peer| &peer.clock),
                 });
                 write_back.holders.contains(node)
                     || clock.is_some_and(|clock| clock.has_all_of(&write_back.shown_clock))
             };
-            let holder =
-                |node: &NodeId| Holder { node: *node, part: self.role_of(*node, partition), medium: AckLevel::Memory };
+            let holder = |node: &NodeId| Holder {
+                node: *node,
+                part: self.local.role_of(*node, partition),
+                medium: AckLevel::Memory,
+            };
             let mut receipt = Receipt::default();
             let mut possible = candidates.clone();
             candidates.iter().filter(|node| has_result(node)).for_each(|node| receipt.record(holder(node)));
             // A stand-in does not pull.
             possible.retain(|node| {
                 has_result(node)
-                    || (self.role_of(*node, partition) == Part::Owner && !write_back.declined_by.contains(node))
+                    || (self.local.role_of(*node, partition) == Part::Owner && !write_back.declined_by.contains(node))
             });
             let replicas = view.replicas_on(route);
             match replicas.verdict(write_back.required_quorum, &receipt, &possible) {
                 QuorumState::Reached => {
                     let answer = write_back.origin.answer(Answer::Found(Found { receipt, ..write_back.result }));
-                    self.emit_after(turn, WaitFor::Promised(self.last_batch_of(partition)), answer);
+                    self.local.emit_after(turn, WaitFor::Promised(self.local.last_batch_of(partition)), answer);
                 }
                 QuorumState::Waiting if write_back.deadline_ms > turn.now.mono_ms => {
-                    self.pending_write_backs.entry(partition).or_default().push(write_back);
+                    self.state.pending_write_backs.entry(partition).or_default().push(write_back);
                 }
                 _ => {
                     let failure =

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::Action;
 use crate::core::coordinate::handover::send;
-use crate::core::{Action, Core, Origin, TurnState};
+use crate::core::coordinate::{Coordinator, Origin};
+use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 use crate::message::handover::{Attempt, Handover};
 use crate::message::{Change, History, Ticket};
@@ -17,7 +19,7 @@ const CANCELLED_MS: u64 = 120_000;
 const HISTORY_SLACK_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Attempts {
+pub(in crate::core::coordinate) struct Attempts {
     /// The history of each unanswered request that has one. That of another node's request ends at the given time.
     histories: BTreeMap<Origin, (History, u64)>,
     /// Each with the time until which it is kept.
@@ -26,7 +28,7 @@ pub(in crate::core) struct Attempts {
 
 impl Attempts {
     #[inline]
-    pub(in crate::core) fn is_empty(&self) -> bool {
+    pub(in crate::core::coordinate) fn is_empty(&self) -> bool {
         self.histories.is_empty()
     }
 
@@ -46,7 +48,7 @@ impl Attempts {
     }
 
     /// Forgets the histories of the clients' requests that these actions answer. A retried write that fails may take effect.
-    pub(in crate::core) fn end(&mut self, actions: &mut [Action]) {
+    pub(in crate::core::coordinate) fn end(&mut self, actions: &mut [Action]) {
         for action in actions {
             if let Action::Answer(id, answer) = action
                 && let Some((history, _)) = self.histories.remove(&Origin::Client(*id))
@@ -65,34 +67,34 @@ impl Attempts {
     }
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Keeps the history of another node's request.
     pub(in crate::core) fn note_history(&mut self, now_ms: u64, origin: Origin, request: &Request, history: History) {
         let until_ms = (now_ms + HISTORY_SLACK_MS).saturating_add(self.timeout_ms(request));
-        self.attempts.histories.insert(origin, (history, until_ms));
+        self.state.attempts.histories.insert(origin, (history, until_ms));
     }
 
     pub(in crate::core::coordinate) fn forget_old_attempts(&mut self, now_ms: u64) {
-        self.attempts.cancelled.retain(|_, until_ms| *until_ms > now_ms);
-        self.attempts.histories.retain(|origin, (_, until_ms)| match origin {
+        self.state.attempts.cancelled.retain(|_, until_ms| *until_ms > now_ms);
+        self.state.attempts.histories.retain(|origin, (_, until_ms)| match origin {
             Origin::Client(_) => true,
-            Origin::Node(.., partition) => *until_ms > now_ms || self.jobs.is_busy(*partition),
+            Origin::Node(.., partition) => *until_ms > now_ms || self.local.jobs.is_busy(*partition),
         });
     }
 
     /// Returns the attempt under which the client's node knows another node's request.
     fn attempt_of(&self, origin: Origin) -> Option<Attempt> {
         let Origin::Node(sender, ticket, _) = origin else { return None };
-        let first_hop = self.attempts.history(origin).and_then(|history| history.first_hop);
-        first_hop.or(Some(Attempt { sender, ticket, receiver: self.me.node }))
+        let first_hop = self.state.attempts.history(origin).and_then(|history| history.first_hop);
+        first_hop.or(Some(Attempt { sender, ticket, receiver: self.local.me.node }))
     }
 
     /// Returns the history that a request takes to the next node, if it has one.
     pub(in crate::core::coordinate) fn history_to_send(&self, origin: Origin, request: &Request) -> Option<History> {
-        if !self.handovers.is_enabled {
+        if !self.state.handovers.is_enabled {
             return None;
         }
-        let history = self.attempts.history(origin).cloned();
+        let history = self.state.attempts.history(origin).cloned();
         match self.attempt_of(origin) {
             first_hop @ Some(_) if matches!(request.operation, Operation::Write(_)) => {
                 Some(History { first_hop, ..history.unwrap_or_default() })
@@ -109,33 +111,40 @@ impl Core {
         partition: PartitionId,
         attempt: Attempt,
     ) {
-        self.attempts.history_mut(origin).abandoned.push(attempt);
+        self.state.attempts.history_mut(origin).abandoned.push(attempt);
         // Its claim may end before it has pulled the cancellation.
-        if self.handovers.is_enabled && self.view.as_ref().is_some_and(|view| view.is_silent(attempt.receiver)) {
+        if self.state.handovers.is_enabled
+            && self.local.view.as_ref().is_some_and(|view| view.is_silent(attempt.receiver))
+        {
             turn.out.push(send(attempt.receiver, partition, Handover::Abandon(attempt.ticket)));
         }
     }
 
     pub(in crate::core::coordinate) fn on_abandoned(&mut self, now_ms: u64, sender: NodeId, ticket: Ticket) {
-        self.attempts.cancelled.insert(Attempt { sender, ticket, receiver: self.me.node }, now_ms + CANCELLED_MS);
+        self.state
+            .attempts
+            .cancelled
+            .insert(Attempt { sender, ticket, receiver: self.local.me.node }, now_ms + CANCELLED_MS);
     }
 
     #[inline]
     pub(in crate::core::coordinate) fn is_cancelled(&self, origin: Origin) -> bool {
-        let cancelled = &self.attempts.cancelled;
+        let cancelled = &self.state.attempts.cancelled;
         !cancelled.is_empty() && self.attempt_of(origin).is_some_and(|attempt| cancelled.contains_key(&attempt))
     }
 
     /// Returns whether the retry of a read, or of a call that reads, could see a later write of its connection in this copy.
     #[inline]
     pub(in crate::core::coordinate) fn could_see_later_write(&self, origin: Origin, partition: PartitionId) -> bool {
-        let Some(first) = self.attempts.history(origin).and_then(|history| history.must_not_see) else { return false };
+        let Some(first) = self.state.attempts.history(origin).and_then(|history| history.must_not_see) else {
+            return false;
+        };
         // A write that the first node has forwarded here has this node's dots.
         let was_forwarded_here =
-            self.attempts.histories.keys().any(
+            self.state.attempts.histories.keys().any(
                 |other| matches!(other, Origin::Node(from, _, of) if *from == first.actor.node && *of == partition),
             );
-        was_forwarded_here || self.clock(partition).is_none_or(|clock| clock.contains(&first))
+        was_forwarded_here || self.local.clock(partition).is_none_or(|clock| clock.contains(&first))
     }
 
     /// Returns the changes that cancel the earlier attempts of a write which has made these.
@@ -146,14 +155,15 @@ impl Core {
         partition: PartitionId,
         retried: &[Change],
     ) -> Vec<Change> {
-        let abandoned = self.attempts.history(origin).map(|history| history.abandoned.clone()).unwrap_or_default();
+        let abandoned =
+            self.state.attempts.history(origin).map(|history| history.abandoned.clone()).unwrap_or_default();
         self.write_cancellations(turn, partition, &abandoned, retried)
     }
 
     /// Has the next coordinator cancel a write that is not retried.
     pub(super) fn request_cancellation(&mut self, turn: &mut TurnState<'_>, route: Route, attempt: Attempt) {
-        match self.view.as_ref().and_then(|view| view.first_hop(route)) {
-            Some(to) if to != self.me.node => turn.out.push(send(to, route.partition, Handover::Cancel(attempt))),
+        match self.local.view.as_ref().and_then(|view| view.first_hop(route)) {
+            Some(to) if to != self.local.me.node => turn.out.push(send(to, route.partition, Handover::Cancel(attempt))),
             _ => self.cancel_attempt(turn, route.partition, attempt),
         }
     }
@@ -164,18 +174,10 @@ impl Core {
         partition: PartitionId,
         attempt: Attempt,
     ) {
-        if self.can_write_unasked(partition) {
+        if self.local.can_write_unasked(partition) {
             let changes = self.write_cancellations(turn, partition, &[attempt], &[]);
-            self.send_unacknowledged(turn, partition, &changes);
+            self.replication.send_unacknowledged(self.local, turn, partition, &changes);
         }
-    }
-
-    /// Returns whether this node can write events that no request has asked for.
-    pub(in crate::core) fn can_write_unasked(&self, partition: PartitionId) -> bool {
-        self.is_replica(partition)
-            && self.can_be_read_now(partition)
-            && !self.needs_incarnation
-            && !self.jobs.is_busy(partition)
     }
 
     fn write_cancellations(
@@ -185,8 +187,8 @@ impl Core {
         attempts: &[Attempt],
         retried: &[Change],
     ) -> Vec<Change> {
-        let env = self.env(turn.now);
-        let written = self.transact(turn, partition, |local, txn| local.cancel(txn, env, attempts, retried));
+        let env = self.local.env(turn.now);
+        let written = self.local.transact(turn, partition, |copy, txn| copy.cancel(txn, env, attempts, retried));
         written.unwrap_or_else(|why| {
             turn.out.push(Action::Alarm(format!("partition {partition}: cannot cancel a write: {why:?}")));
             Vec::new()
@@ -196,22 +198,22 @@ impl Core {
     /// Applies the partition's cancellations to all that has arrived. It precedes every request.
     #[inline]
     pub(in crate::core) fn apply_cancellations(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if self.partitions.get(partition).is_some_and(|local| local.has_due_cancellations()) {
+        if self.local.partitions.get(partition).is_some_and(|copy| copy.has_due_cancellations()) {
             self.apply_due_cancellations(turn, partition);
         }
     }
 
     #[cold]
     fn apply_due_cancellations(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if !self.can_write_unasked(partition) {
+        if !self.local.can_write_unasked(partition) {
             return;
         }
-        let env = self.env(turn.now);
-        match self.transact(turn, partition, |local, txn| local.apply_cancellations(txn, env)) {
+        let env = self.local.env(turn.now);
+        match self.local.transact(turn, partition, |copy, txn| copy.apply_cancellations(txn, env)) {
             Ok((attempts, changes)) => {
                 let until_ms = turn.now.mono_ms + CANCELLED_MS;
-                self.attempts.cancelled.extend(attempts.into_iter().map(|attempt| (attempt, until_ms)));
-                self.send_unacknowledged(turn, partition, &changes);
+                self.state.attempts.cancelled.extend(attempts.into_iter().map(|attempt| (attempt, until_ms)));
+                self.replication.send_unacknowledged(self.local, turn, partition, &changes);
             }
             Err(why) => {
                 turn.out.push(Action::Alarm(format!("partition {partition}: cannot apply its cancellations: {why:?}")));

@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::core::coordinate::Awaited;
 use crate::core::coordinate::pipeline::{Source, only_key_of};
-use crate::core::{Core, Origin};
+use crate::core::coordinate::{Awaited, Coordinator, CoordinatorState, Origin};
 use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Operation, Request, Write};
@@ -23,7 +22,7 @@ struct SentWrite {
 
 /// A write that has failed stays until the next tick.
 #[derive(Debug)]
-pub(in crate::core) struct SentWrites {
+pub(in crate::core::coordinate) struct SentWrites {
     /// By partition number, in the order of their tickets.
     by_partition: Box<[VecDeque<SentWrite>]>,
     may_have_any: bool,
@@ -35,11 +34,24 @@ impl Default for SentWrites {
     }
 }
 
-impl Core {
+impl CoordinatorState {
     fn sent_writes(&self, partition: PartitionId) -> &VecDeque<SentWrite> {
         &self.sent_writes.by_partition[usize::from(partition.number())]
     }
 
+    /// Returns whether a forwarded write of this sender's connection has produced neither an answer nor a delta yet.
+    pub(in crate::core) fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
+        let source = self.pipelines.source_of(origin);
+        self.sent_writes(partition).iter().any(|write| write.source == source && self.awaits_result(write.ticket))
+    }
+
+    pub(super) fn awaits_result(&self, ticket: Ticket) -> bool {
+        let pending = self.pending_requests.get(&ticket);
+        self.queue.is_forwarded(ticket) || pending.is_some_and(|it| matches!(it.awaited, Awaited::Forwarded { .. }))
+    }
+}
+
+impl Coordinator<'_> {
     #[inline]
     pub(in crate::core::coordinate) fn record_sent(
         &mut self,
@@ -48,18 +60,18 @@ impl Core {
         to: NodeId,
         write: &Request,
     ) {
-        let source = self.pipelines.source_of(origin);
-        let key_hash = only_key_of(write, self.procedures.as_ref());
+        let source = self.state.pipelines.source_of(origin);
+        let key_hash = only_key_of(write, self.local.procedures.as_ref());
         let first_event = if self.has_reads(write) { self.next_event_of(to, write.partition) } else { None };
         let sent = SentWrite { ticket, source, key_hash, is_overtaken: false, first_event };
-        self.sent_writes.by_partition[usize::from(write.partition.number())].push_back(sent);
-        self.sent_writes.may_have_any = true;
+        self.state.sent_writes.by_partition[usize::from(write.partition.number())].push_back(sent);
+        self.state.sent_writes.may_have_any = true;
     }
 
     /// Records that a forwarded write was executed.
     #[inline]
     pub(in crate::core::coordinate) fn record_executed(&mut self, partition: PartitionId, ticket: Ticket) {
-        let sent = &mut self.sent_writes.by_partition[usize::from(partition.number())];
+        let sent = &mut self.state.sent_writes.by_partition[usize::from(partition.number())];
         if sent.pop_front_if(|first| first.ticket == ticket).is_some() {
             return;
         }
@@ -73,40 +85,29 @@ impl Core {
     /// Returns whether a write is a call that [also reads](crate::Procedures::has_reads).
     #[inline]
     pub(super) fn has_reads(&self, write: &Request) -> bool {
-        matches!(&write.operation, Operation::Write(Write::Call(call)) if self.procedures.has_reads(&call.0))
+        matches!(&write.operation, Operation::Write(Write::Call(call)) if self.local.procedures.has_reads(&call.0))
     }
 
     /// Returns the first event that such a call can have made.
     pub(super) fn first_event_of(&self, partition: PartitionId, ticket: Ticket) -> Option<Dot> {
-        let sent = self.sent_writes(partition);
+        let sent = self.state.sent_writes(partition);
         sent[sent.binary_search_by_key(&ticket, |write| write.ticket).ok()?].first_event
     }
 
     pub(super) fn is_write_overtaken(&self, partition: PartitionId, ticket: Ticket) -> bool {
-        let sent = self.sent_writes(partition);
+        let sent = self.state.sent_writes(partition);
         sent.binary_search_by_key(&ticket, |write| write.ticket).is_ok_and(|index| sent[index].is_overtaken)
     }
 
-    /// Returns whether a forwarded write of this sender's connection has produced neither an answer nor a delta yet.
-    pub(in crate::core::coordinate) fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
-        let source = self.pipelines.source_of(origin);
-        self.sent_writes(partition).iter().any(|write| write.source == source && self.awaits_result(write.ticket))
-    }
-
-    pub(super) fn awaits_result(&self, ticket: Ticket) -> bool {
-        let pending = self.pending_requests.get(&ticket);
-        self.queue.is_forwarded(ticket) || pending.is_some_and(|it| matches!(it.awaited, Awaited::Forwarded { .. }))
-    }
-
     pub(in crate::core::coordinate) fn forget_failed_writes(&mut self) {
-        if !std::mem::take(&mut self.sent_writes.may_have_any) {
+        if !std::mem::take(&mut self.state.sent_writes.may_have_any) {
             return;
         }
-        let mut all = std::mem::take(&mut self.sent_writes.by_partition);
+        let mut all = std::mem::take(&mut self.state.sent_writes.by_partition);
         for sent in all.iter_mut().filter(|sent| !sent.is_empty()) {
-            sent.retain(|write| self.awaits_result(write.ticket));
-            self.sent_writes.may_have_any |= !sent.is_empty();
+            sent.retain(|write| self.state.awaits_result(write.ticket));
+            self.state.sent_writes.may_have_any |= !sent.is_empty();
         }
-        self.sent_writes.by_partition = all;
+        self.state.sent_writes.by_partition = all;
     }
 }

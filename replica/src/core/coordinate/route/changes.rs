@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::SILENCE_MS;
-use crate::core::coordinate::Awaited;
 use crate::core::coordinate::pipeline::{Source, Unstarted};
-use crate::core::{Core, LAST_WORDS_MS, Origin, RetryPolicy, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, Origin};
+use crate::core::local::turn_state::TurnState;
+use crate::core::{LAST_WORDS_MS, RetryPolicy};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
@@ -18,7 +19,7 @@ use crate::quorum::{Locality, Part, Route};
 
 /// The requests that are still in flight on the way that a route had before.
 #[derive(Debug, Default)]
-pub(in crate::core) struct OldRoute {
+pub(in crate::core::coordinate) struct OldRoute {
     requests: Vec<OldRequest>,
     /// Whether this node has caught up and will coordinate, so that the requests of other nodes wait too.
     is_taking_over: bool,
@@ -32,43 +33,45 @@ struct OldRequest {
     until_ms: u64,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns the connections that have forwarded a non-retryable write to a node that is now impaired or unreachable.
     pub(in crate::core::coordinate) fn connections_in_doubt(&self) -> BTreeSet<(PartitionId, Source)> {
-        let has_failed =
-            |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to) || view.is_impaired(*to));
-        let writes = self.pending_requests.values().filter(|pending| {
+        let has_failed = |to: &NodeId| {
+            self.local.view.as_ref().is_some_and(|view| !view.alive.contains(to) || view.is_impaired(*to))
+        };
+        let writes = self.state.pending_requests.values().filter(|pending| {
             let is_from_client = matches!(pending.origin, Origin::Client(_));
             is_from_client
                 && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if has_failed(to))
         });
-        writes.map(|pending| (pending.partition, self.pipelines.source_of(pending.origin))).collect()
+        writes.map(|pending| (pending.partition, self.state.pipelines.source_of(pending.origin))).collect()
     }
 
     /// Starts waiting for final answers from unreachable nodes, on the connections that are in doubt.
     pub(in crate::core::coordinate) fn await_final_answers(&mut self, turn: &TurnState<'_>) {
-        let Some(view) = &self.view else { return };
+        let Some(view) = &self.local.view else { return };
         let in_doubt = self.connections_in_doubt();
         let until_ms = turn.now.mono_ms + LAST_WORDS_MS;
-        for (&ticket, pending) in &mut self.pending_requests {
+        for (&ticket, pending) in &mut self.state.pending_requests {
             let route = pending.route();
             let origin = pending.origin;
             if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, unflushed, .. } = &mut pending.awaited
                 && !view.alive.contains(to)
-                && (unflushed.is_some() || in_doubt.contains(&(route.partition, self.pipelines.source_of(origin))))
+                && (unflushed.is_some()
+                    || in_doubt.contains(&(route.partition, self.state.pipelines.source_of(origin))))
             {
                 *last_words_ms = Some(until_ms);
-                self.old_routes.entry(route).or_default().requests.push(OldRequest { ticket, origin, until_ms });
+                self.state.old_routes.entry(route).or_default().requests.push(OldRequest { ticket, origin, until_ms });
             }
         }
     }
 
     /// Retries the requests that a silent node has, and those that wait for a bad disk, if another owner can take them.
     pub(in crate::core::coordinate) fn retry_past_impaired(&mut self, turn: &mut TurnState<'_>) {
-        let Some(view) = self.view.clone() else { return };
+        let Some(view) = self.local.view.clone() else { return };
         let in_doubt = self.connections_in_doubt();
         let mut tickets = Vec::new();
-        for (ticket, pending) in &self.pending_requests {
+        for (ticket, pending) in &self.state.pending_requests {
             let Awaited::Forwarded { to, read, write, grace_until_ms: None, .. } = &pending.awaited else { continue };
             let is_stuck = match read {
                 _ if view.is_silent(*to) => read.is_some() || write.is_some(),
@@ -76,39 +79,41 @@ impl Core {
                 // A zone's only owner has no other node to acknowledge its writes.
                 None => view.is_impaired(*to) && write.is_some() && !view.replicas_on(pending.route()).contains(*to),
             };
-            let connection = (pending.partition, self.pipelines.source_of(pending.origin));
+            let connection = (pending.partition, self.state.pipelines.source_of(pending.origin));
             if is_stuck && view.first_hop(pending.route()) != Some(*to) && !in_doubt.contains(&connection) {
                 tickets.push(*ticket);
             }
         }
         for ticket in tickets {
-            if let Some(pending) = self.pending_requests.remove(&ticket) {
+            if let Some(pending) = self.state.pending_requests.remove(&ticket) {
                 self.retry_or_fail(turn, ticket, pending);
             }
         }
     }
 
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
-    pub(in crate::core) fn await_old_routes(&mut self, turn: &TurnState<'_>, before: &View, view: &View) {
-        for (ticket, pending) in &self.pending_requests {
+    pub(in crate::core::coordinate) fn await_old_routes(&mut self, turn: &TurnState<'_>, before: &View, view: &View) {
+        for (ticket, pending) in &self.state.pending_requests {
             let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
             let first = view.next_hop(pending.route());
             let is_old_route =
                 first != before.next_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
             if is_old_route && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
                 let request = OldRequest { ticket: *ticket, origin: pending.origin, until_ms: turn.now.mono_ms };
-                self.old_routes.entry(pending.route()).or_default().requests.push(request);
+                self.state.old_routes.entry(pending.route()).or_default().requests.push(request);
             }
         }
     }
 
     /// Makes requests wait for the writes that this node has left to a later owner while it caught up.
-    pub(in crate::core) fn take_over(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
+    pub(in crate::core::coordinate) fn take_over(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
         let later_owners = || view.replicas(partition).serving.iter().skip_while(|node| **node != view.me);
-        for (ticket, pending) in self.pending_requests.iter().filter(|(_, pending)| pending.partition == partition) {
+        for (ticket, pending) in
+            self.state.pending_requests.iter().filter(|(_, pending)| pending.partition == partition)
+        {
             if matches!(&pending.awaited, Awaited::Forwarded { to, read: None, .. } if later_owners().any(|node| node == to))
             {
-                let old = self.old_routes.entry(pending.route()).or_default();
+                let old = self.state.old_routes.entry(pending.route()).or_default();
                 old.requests.push(OldRequest { ticket: *ticket, origin: pending.origin, until_ms: now_ms });
                 old.is_taking_over = true;
             }
@@ -122,19 +127,22 @@ impl Core {
             return false;
         }
         let is_write = matches!(request.operation, Operation::Write(_));
-        let old = self.old_routes.get(&request.route());
+        let old = self.state.old_routes.get(&request.route());
         if old.is_some_and(|old| old.is_taking_over) {
             return true;
         }
         // A conditional command also waits for the last writes of other connections. Without claims, every request does.
-        let waits_for_all =
-            || !self.handovers.is_enabled || (is_write && self.retry_policy(origin, request) != RetryPolicy::IfGone);
-        let source = self.pipelines.source_of(origin);
-        let is_of_connection = |old: &OldRequest| self.pipelines.source_of(old.origin) == source;
+        let waits_for_all = || {
+            !self.state.handovers.is_enabled || (is_write && self.retry_policy(origin, request) != RetryPolicy::IfGone)
+        };
+        let source = self.state.pipelines.source_of(origin);
+        let is_of_connection = |old: &OldRequest| self.state.pipelines.source_of(old.origin) == source;
         let waits = old.is_some_and(|old| waits_for_all() || old.requests.iter().any(is_of_connection))
             || (is_write && self.awaits_verdict(view, origin, request));
         // A sender keeps its own requests in order, unless this node passes them on.
-        waits && (matches!(origin, Origin::Client(_)) || self.role_of(self.me.node, request.partition) == Part::StandIn)
+        waits
+            && (matches!(origin, Origin::Client(_))
+                || self.local.role_of(self.local.me.node, request.partition) == Part::StandIn)
     }
 
     /// Returns whether a write waits, because it is not known yet whether its coordinator has failed.
@@ -161,7 +169,7 @@ impl Core {
                 view.may_be_cut_off() && request.quorum.need(majority()).max_count() > 1
             }
         };
-        is_in_doubt && self.handovers.is_enabled
+        is_in_doubt && self.state.handovers.is_enabled
     }
 
     /// Returns whether a forwarded request waits because this node is returning, and has met its sender before any owner.
@@ -169,23 +177,23 @@ impl Core {
     pub(in crate::core::coordinate) fn awaits_owners(&self, view: &View, next: &Unstarted, now_ms: u64) -> bool {
         let Origin::Node(.., partition) = next.caller.origin() else { return false };
         let mut others = view.replicas(partition).serving.iter().filter(|node| **node != view.me);
-        if !self.handovers.is_enabled || others.any(|node| view.alive.contains(node)) {
+        if !self.state.handovers.is_enabled || others.any(|node| view.alive.contains(node)) {
             return false;
         }
-        let resumed_at_ms = self.partitions.get(partition).and_then(|local| local.catch_up.resumed_at_ms);
-        resumed_at_ms.max(self.handovers.bypassed_at_ms).is_some_and(|since_ms| now_ms < since_ms + SILENCE_MS)
+        let resumed_at_ms = self.local.partitions.get(partition).and_then(|copy| copy.catch_up.resumed_at_ms);
+        resumed_at_ms.max(self.state.handovers.bypassed_at_ms).is_some_and(|since_ms| now_ms < since_ms + SILENCE_MS)
     }
 
     /// Forgets the old routes whose requests are answered: in all partitions, or just in one.
-    pub(in crate::core) fn end_old_routes(&mut self, now_ms: u64, only: Option<PartitionId>) {
-        let first = only.or(self.old_routes.keys().next().map(|route| route.partition));
-        let last = only.or(self.old_routes.keys().next_back().map(|route| route.partition));
+    pub(in crate::core::coordinate) fn end_old_routes(&mut self, now_ms: u64, only: Option<PartitionId>) {
+        let first = only.or(self.state.old_routes.keys().next().map(|route| route.partition));
+        let last = only.or(self.state.old_routes.keys().next_back().map(|route| route.partition));
         let (Some(first), Some(last)) = (first, last) else { return };
         let routes = Route::from(first)..=Route { partition: last, locality: Locality::Zone };
-        let ended = self.old_routes.extract_if(routes, |route, old| {
+        let ended = self.state.old_routes.extract_if(routes, |route, old| {
             let count = old.requests.len();
             old.requests.retain(|OldRequest { ticket, until_ms, .. }| {
-                match self.pending_requests.get(ticket).map(|it| &it.awaited) {
+                match self.state.pending_requests.get(ticket).map(|it| &it.awaited) {
                     // It times out at a tick, and its retry then goes first.
                     Some(Awaited::Forwarded { .. }) => true,
                     // It is now waiting for its quorum.
@@ -194,7 +202,7 @@ impl Core {
                 }
             });
             if old.requests.len() < count {
-                self.pipelines.wake(route.partition);
+                self.state.pipelines.wake(route.partition);
             }
             old.requests.is_empty()
         });

@@ -2,8 +2,9 @@
 
 use crate::context::Context;
 use crate::core::coordinate::route::{slack_ms, with_time_left};
-use crate::core::coordinate::{Awaited, Caller, PendingRequest, Task};
-use crate::core::{Action, Core, Origin, RetryPolicy, TurnState};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest, Task};
+use crate::core::local::turn_state::TurnState;
+use crate::core::{Action, RetryPolicy};
 use crate::id::NodeId;
 use crate::message::{History, Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
@@ -17,7 +18,7 @@ pub(in crate::core::coordinate) enum Hop {
     Detour,
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Sends a request to another node.
     pub(in crate::core::coordinate) fn forward(
         &mut self,
@@ -26,11 +27,11 @@ impl Core {
         to: NodeId,
         request: Request,
     ) {
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         self.forward_as(turn, origin, ticket, to, request, Hop::Direct);
     }
 
-    /// As [`Core::forward`], by either kind of hop. A read may be hedged later.
+    /// As [`Coordinator::forward`], by either kind of hop. A read may be hedged later.
     pub(in crate::core::coordinate) fn forward_for_client(
         &mut self,
         turn: &mut TurnState<'_>,
@@ -39,12 +40,12 @@ impl Core {
         request: Request,
         hop: Hop,
     ) {
-        let ticket = self.new_ticket();
+        let ticket = self.local.new_ticket();
         let route = request.route();
-        let is_to_coordinator = self.view.as_ref().is_some_and(|view| view.first_hop(route) == Some(to));
+        let is_to_coordinator = self.local.view.as_ref().is_some_and(|view| view.first_hop(route) == Some(to));
         let is_direct_read = matches!((&request.operation, hop), (Operation::Read(_), Hop::Direct));
         if is_direct_read && is_to_coordinator && self.can_replace(to, route) {
-            self.hedges.start(route.partition, ticket, turn.now.mono_ms);
+            self.state.hedges.start(route.partition, ticket, turn.now.mono_ms);
         }
         self.forward_as(turn, origin, ticket, to, request, hop);
     }
@@ -71,7 +72,7 @@ impl Core {
         let history = self.history_to_send(origin, &request);
         let counted = if is_read || is_detour || history.is_some() { None } else { self.forwarder_quorum(&request) };
         let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
-        let placement_digest = match &self.view {
+        let placement_digest = match &self.local.view {
             Some(view) => view.placement,
             None => 0,
         };
@@ -93,7 +94,7 @@ impl Core {
         let reservation = self.reserve_for_result(turn, &request);
         let may_wait_longer = self.may_wait_longer(origin, &request);
         let pending = PendingRequest { reservation, may_wait_longer, ..task.into_pending(turn, awaited) };
-        self.pending_requests.insert(ticket, pending);
+        self.state.pending_requests.insert(ticket, pending);
 
         let message = match (history, clock) {
             (Some(history), _) => Message::ForwardAgain(ticket, request, Box::new(History { is_detour, ..history })),
@@ -103,7 +104,7 @@ impl Core {
             _ => Message::Forward(ticket, request),
         };
         // This request must not overtake earlier ones that still wait in a bundle.
-        self.bundles.send_before(partition, turn.out);
+        self.replication.bundles.send_before(partition, turn.out);
         turn.out.push(Action::Send(to, message));
     }
 
@@ -127,7 +128,8 @@ impl Core {
     /// Returns this node's clock, if it counts towards the quorum of a read.
     fn clock_for_read(&self, request: &Request) -> Option<Box<Context>> {
         let partition = request.partition;
-        let counts = request.is_quorum_read() && self.is_readable_owner(partition) && !self.is_in_step(partition);
+        let counts =
+            request.is_quorum_read() && self.local.is_readable_owner(partition) && !self.local.is_in_step(partition);
         self.session_clock(partition, counts)
     }
 
@@ -142,13 +144,13 @@ impl Core {
         self.promote(turn, ticket);
         // A node that hears no acknowledgements fails its writes. Their retries are due anyway.
         if matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: true, .. }))
-            && let Some(pending) = self.pending_requests.get(&ticket)
+            && let Some(pending) = self.state.pending_requests.get(&ticket)
             && let Awaited::Forwarded { to, write: Some(_), .. } = pending.awaited
-            && self.view.as_ref().is_some_and(|view| view.is_silent(to) || !view.alive.contains(&to))
+            && self.local.view.as_ref().is_some_and(|view| view.is_silent(to) || !view.alive.contains(&to))
         {
             return;
         }
-        let Some(pending) = self.pending_requests.remove(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);
         }

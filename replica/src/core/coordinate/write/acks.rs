@@ -1,13 +1,14 @@
 //! Receives the acknowledgements of a write, decides which of them count, and answers at the quorum.
 
-use crate::core::coordinate::{Awaited, PendingRequest};
-use crate::core::{Core, TurnState};
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest};
+use crate::core::local::turn_state::TurnState;
+use crate::core::replicate::deltas::Ack;
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Answer, Written};
 use crate::quorum::AckLevel;
 
-impl Core {
+impl Coordinator<'_> {
     /// Records that a node, possibly this one, holds a write under the given placement. For a strict write that must be
     /// this node's placement, because new owners may have bootstrapped from that node's earlier state.
     pub(in crate::core) fn on_write_ack(
@@ -18,9 +19,9 @@ impl Core {
         ack_level: AckLevel,
         placement: Option<u64>,
     ) {
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else {
+        let Some(pending) = self.state.pending_requests.get_mut(&ticket) else {
             // The write is on the fast path, or has ended.
-            if let Some(member) = self.bundles.index_of(by) {
+            if let Some(member) = self.replication.bundles.index_of(by) {
                 self.count_queued_ack(turn, member, ticket, ack_level);
             }
             return;
@@ -64,7 +65,7 @@ impl Core {
     ) {
         self.promote(turn, ticket);
         let holders = std::mem::take(&mut written.receipt.holders);
-        if let Some(pending) = self.pending_requests.get_mut(&ticket)
+        if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
             && matches!(pending.awaited, Awaited::Forwarded { to, read: None, .. } if to == from)
         {
             // From here on the request waits like a write that this node has coordinated.
@@ -87,7 +88,7 @@ impl Core {
         level: AckLevel,
     ) {
         self.promote(turn, ticket);
-        if let Some(pending) = self.pending_requests.get_mut(&ticket)
+        if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
             && !pending.required_quorum.is_strict
             && takes_acks(pending)
         {
@@ -107,24 +108,24 @@ impl Core {
 
     /// Counts the nodes that have stored a write without showing it yet.
     pub(in crate::core::coordinate) fn count_waiting_acks(&mut self, turn: &mut TurnState<'_>, ticket: Ticket) {
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        let Some(pending) = self.state.pending_requests.get_mut(&ticket) else { return };
         for (by, level) in std::mem::take(&mut pending.waiting_acks) {
             self.count_response(turn, by, ticket, level);
         }
     }
 
     /// Moves pending strict writes to the current placement. Only acknowledgements given under it count.
-    pub(in crate::core) fn rebind_strict_writes(&mut self, turn: &mut TurnState<'_>) {
-        let Some(view) = &self.view else { return };
+    pub(in crate::core::coordinate) fn rebind_strict_writes(&mut self, turn: &mut TurnState<'_>) {
+        let Some(view) = &self.local.view else { return };
         let placement = view.placement;
         let mut acks = Vec::new();
-        for (ticket, pending) in &mut self.pending_requests {
+        for (ticket, pending) in &mut self.state.pending_requests {
             let is_strict_write = pending.required_quorum.is_strict && matches!(pending.awaited, Awaited::Write(_));
             if !is_strict_write || pending.placement_digest == placement {
                 continue;
             }
             pending.placement_digest = placement;
-            pending.receipt.holders.retain(|holder| holder.node == self.me.node);
+            pending.receipt.holders.retain(|holder| holder.node == self.local.me.node);
             pending.bootstrap_acks.clear();
             for (by, theirs, ack_level) in std::mem::take(&mut pending.other_layout_acks) {
                 if theirs == placement {
@@ -143,13 +144,42 @@ impl Core {
     /// Re-evaluates the pending writes of a partition.
     pub(in crate::core) fn reevaluate_writes(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let mut tickets = Vec::new();
-        for (ticket, pending) in &self.pending_requests {
+        for (ticket, pending) in &self.state.pending_requests {
             if pending.partition == partition && matches!(pending.awaited, Awaited::Write(_)) {
                 tickets.push(*ticket);
             }
         }
         for ticket in tickets {
             self.try_finish(turn, ticket);
+        }
+    }
+
+    /// Acknowledges a write that is applied here to the counting node.
+    pub(in crate::core) fn acknowledge_write(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, ack: Ack) {
+        if let Some(level) = self.replication.acknowledge(self.local, turn, partition, ack, true) {
+            self.on_own_write(turn, ack.ticket, level, true);
+        }
+    }
+
+    /// Reports a write that is held here to the counting node.
+    pub(in crate::core) fn report_waiting(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, ack: Ack) {
+        if let Some(level) = self.replication.acknowledge(self.local, turn, partition, ack, false) {
+            self.on_own_write(turn, ack.ticket, level, false);
+        }
+    }
+
+    /// Counts this node's own copy of a write, which is durable enough now.
+    pub(in crate::core) fn on_own_write(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        ticket: Ticket,
+        level: AckLevel,
+        is_applied: bool,
+    ) {
+        if is_applied {
+            self.on_write_ack(turn, self.local.me.node, ticket, level, None);
+        } else {
+            self.on_delta_waiting(turn, self.local.me.node, ticket, level);
         }
     }
 }

@@ -4,9 +4,9 @@
 //! among their cores differently, have different sums.
 
 use crate::context::{MAX_RUN_EVENTS, seal_index};
-use crate::core::Core;
-use crate::core::bundles::MemberIndex;
+use crate::core::coordinate::Coordinator;
 use crate::core::coordinate::read::confirmation::MAX_MEMBERS;
+use crate::core::replicate::bundles::MemberIndex;
 use crate::digest::mix;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::pack::bundle::summary::{Followed, SummaryReport};
@@ -34,13 +34,13 @@ fn add_interval(digest: u64, node: NodeId, first: u64, last: u64) -> u64 {
 }
 
 impl Summary {
-    fn of(local: &Partition, coordinator: &Actor) -> Self {
-        let seed = mix(u64::from(local.id.number()) + 1);
+    fn of(copy: &Partition, coordinator: &Actor) -> Self {
+        let seed = mix(u64::from(copy.id.number()) + 1);
         let mut summary = Self { clocks: seed, other_events: seed, ..Self::default() };
         // The events of the coordinator's incarnation have the indexes after its seal, up to `end`.
         let seal = seal_index(coordinator);
         let end = seal + MAX_RUN_EVENTS;
-        for (node, run) in local.clock().intervals() {
+        for (node, run) in copy.clock().intervals() {
             summary.clocks = add_interval(summary.clocks, node, run.first, run.last);
             if node != coordinator.node || run.last <= seal || run.first > end {
                 summary.other_events = add_interval(summary.other_events, node, run.first, run.last);
@@ -54,11 +54,11 @@ impl Summary {
             }
             summary.events += run.last.min(end) - run.first.max(seal + 1) + 1;
         }
-        match local.checksum() {
+        match copy.checksum() {
             Some(checksum) => summary.checksums = mix(seed ^ checksum),
             None => summary.unchecked = 1,
         }
-        summary.unreadable = u64::from(!local.is_current());
+        summary.unreadable = u64::from(!copy.is_current());
         summary
     }
 
@@ -105,55 +105,60 @@ pub(super) struct Sums {
     totals: [Summary; MAX_MEMBERS],
 }
 
-impl Core {
+impl Coordinator<'_> {
     /// Returns the summary of one partition, or of all, that have this coordinator. `None` unless all of them can be read now.
     pub(super) fn summary(&mut self, only_partition: Option<PartitionId>, coordinator: MemberIndex) -> Option<Summary> {
         let mut summary = match only_partition {
             Some(partition) => {
-                let owners = self.bundles.owners(partition)?;
+                let owners = self.replication.bundles.owners(partition)?;
                 if owners.member(owners.coordinator()) != coordinator || !self.is_current(partition) {
                     return None;
                 }
-                Summary::of(self.partitions.get(partition)?, &self.bundles.members[usize::from(coordinator)].actor)
+                Summary::of(
+                    self.local.partitions.get(partition)?,
+                    &self.replication.bundles.members[usize::from(coordinator)].actor,
+                )
             }
             None => {
-                if self.bundles.members.len() > MAX_MEMBERS || !self.has_no_held_partition() {
+                if self.replication.bundles.members.len() > MAX_MEMBERS || !self.has_no_held_partition() {
                     return None;
                 }
                 self.update_sums();
-                self.confirmations.sums.totals[usize::from(coordinator)]
+                self.state.confirmations.sums.totals[usize::from(coordinator)]
             }
         };
         if summary.unreadable > 0 {
             return None;
         }
-        let rules = mix(self.confirmations.rules_version);
+        let rules = mix(self.state.confirmations.rules_version);
         summary.clocks ^= rules;
         summary.other_events ^= rules;
         Some(summary)
     }
 
-    /// Returns whether [`Core::is_current`] depends on each partition's own state alone.
+    /// Returns whether [`Coordinator::is_current`] depends on each partition's own state alone.
     fn has_no_held_partition(&self) -> bool {
         self.takes_requests()
-            && self.jobs.is_idle()
-            && self.old_routes.is_empty()
-            && self.partitions_to_bootstrap.is_empty()
+            && self.local.jobs.is_idle()
+            && self.state.old_routes.is_empty()
+            && self.local.partitions_to_bootstrap.is_empty()
     }
 
     fn update_sums(&mut self) {
-        let sums = &mut self.confirmations.sums;
+        let sums = &mut self.state.confirmations.sums;
         if sums.parts.is_empty() {
             sums.parts.resize(PARTITIONS.into(), Summary::default());
-            self.partitions.revisit_all(Watcher::Summaries);
+            self.local.partitions.revisit_all(Watcher::Summaries);
         }
-        for partition in self.partitions.take_changed(Watcher::Summaries) {
+        for partition in self.local.partitions.take_changed(Watcher::Summaries) {
             // New routes discard all sums, so a partition stays with its coordinator.
-            let (Some(owners), Some(local)) = (self.bundles.owners(partition), self.partitions.get(partition)) else {
+            let (Some(owners), Some(copy)) =
+                (self.replication.bundles.owners(partition), self.local.partitions.get(partition))
+            else {
                 continue;
             };
             let coordinator = usize::from(owners.member(owners.coordinator()));
-            let new = Summary::of(local, &self.bundles.members[coordinator].actor);
+            let new = Summary::of(copy, &self.replication.bundles.members[coordinator].actor);
             let old = std::mem::replace(&mut sums.parts[usize::from(partition.number())], new);
             sums.totals[coordinator].combine(&old, u64::wrapping_sub);
             sums.totals[coordinator].combine(&new, u64::wrapping_add);

@@ -1,0 +1,39 @@
+//! Upkeep: the removals that a node makes by itself, of expired keys, of evicted keys, and of history that every replica has.
+
+mod active_expiry;
+mod cleanup;
+mod conflict_index;
+mod eviction;
+mod retractions;
+
+use crate::core::local::Local;
+use crate::core::replicate::Replication;
+use crate::id::NodeId;
+
+#[derive(Debug, Default)]
+pub(super) struct UpkeepState {
+    next_sweep_ms: u64,
+    /// Keys that sweeps have removed since the count was last taken.
+    expired_keys: u64,
+    /// See [`Core::set_late_nodes`](crate::Core::set_late_nodes).
+    late_nodes: Vec<NodeId>,
+    /// See [`Core::set_moves_keys`](crate::Core::set_moves_keys).
+    moves_keys: bool,
+    folds_counters: bool,
+    /// Whether the partitions' logs together exceeded [`Settings::log_bytes`](crate::Settings::log_bytes) at the last check.
+    is_over_log_limit: bool,
+}
+
+/// The state of upkeep, with the parts that it calls.
+pub(super) struct Upkeep<'c> {
+    state: &'c mut UpkeepState,
+    replication: &'c mut Replication,
+    local: &'c mut Local,
+}
+
+impl<'c> Upkeep<'c> {
+    #[inline(always)]
+    pub(super) fn new(state: &'c mut UpkeepState, replication: &'c mut Replication, local: &'c mut Local) -> Self {
+        Self { state, replication, local }
+    }
+}
