@@ -10,12 +10,12 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::interface::Gossip;
-use crate::context::Context;
 use crate::message::Change;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
 use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};
 use crate::quorum::{AckLevel, Locality, Quorum};
+use crate::vector_clock::Context;
 
 /// The longest cell name that a node without [`Capabilities::LONG_NAMES`] is sent: with a key of 16 KiB it fits the
 /// 64 KiB that such a node's store takes as the key of a record.

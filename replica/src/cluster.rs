@@ -22,18 +22,19 @@ use std::sync::Arc;
 use crate::cluster::interface::{ClusterAction, Gossip};
 use crate::cluster::liveness::PeerLink;
 use crate::cluster_metadata::Decisions;
-use crate::detector::{Detector, Health, Swim};
+use crate::failure_detection::{Detector, Health, Swim};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
 use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View};
 
 pub use liveness::FULL_MESH_NODES;
 pub use pings::PING_MS;
 
-/// The silence after which a node is skipped, if other nodes do not hear it either.
+/// The silence after which a node is unreachable, if other nodes do not hear it either.
 pub const SILENCE_MS: u64 = 1_500;
 
 /// The membership state machine of one node.
 #[derive(Debug)]
+#[doc(alias = "membership", alias = "ring")]
 pub struct Cluster {
     me: NodeId,
     /// This node's incarnation when it joined. It replaces members that had its address in an earlier one.

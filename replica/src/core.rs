@@ -45,7 +45,7 @@ use crate::error::StoreError;
 use crate::id::{Actor, PartitionId};
 use crate::message::Message;
 use crate::partition::Limits;
-use crate::partition::procedure::Procedures;
+use crate::partition::calls::procedure::Procedures;
 use crate::store::Store;
 
 pub use crate::operation::RequestId;
@@ -68,7 +68,7 @@ pub use shell::turn::{Declined, Executed, Turn};
 const TICKS_PER_ROUND: u64 = 10;
 /// A longer gap between events means that the process was paused, and may have been bypassed. It claims its partitions again.
 const SHORT_PAUSE_MS: u64 = 350;
-const _: () = assert!(SHORT_PAUSE_MS + TICK_MS < crate::cluster::pings::SILENT_MS);
+const _: () = assert!(SHORT_PAUSE_MS + TICK_MS < crate::cluster::pings::SILENT_AFTER_MS);
 /// After a longer one it may be far behind, so the next owners coordinate until it has caught up.
 const LONG_PAUSE_MS: u64 = 1_000;
 /// An anti-entropy answer that takes longer than this is treated as lost.

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::id::PartitionId;
 use crate::operation::RequestId;
 use crate::operation::{Answer, ByteString, Failure, Operation, Request};
-use crate::partition::procedure::Procedures;
+use crate::partition::calls::procedure::Procedures;
 use crate::quorum::Receipt;
 use crate::record::KeyHash;
 
-use crate::partition::reduced::Reduced;
+use crate::partition::calls::reduced::Reduced;
 
 /// The maximum number of pages in flight, which limits the delay for other requests at one node.
 const MAX_PAGES_IN_FLIGHT: usize = 8;

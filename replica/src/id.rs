@@ -135,6 +135,7 @@ pub type Seen = crdt::Seen<Actor>;
 /// One of the [`PARTITIONS`] equal slices of the key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u16")]
+#[doc(alias = "consistent_hashing", alias = "vnode")]
 pub struct PartitionId(u16);
 
 impl TryFrom<u16> for PartitionId {

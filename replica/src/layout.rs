@@ -2,16 +2,18 @@
 //!
 //! Each entry of the list is versioned and written only by its own node, so lists merge entry by entry in any order.
 //! The *targets* of a partition are its owners in the last committed layout ([`Layouts`]). Without a layout they are
-//! the `N` members with the greatest hash of (node, partition) (rendezvous hashing, Thaler and Ravishankar 1998).
+//! the `N` members with the greatest hash of (node, partition) ([consistent hashing](crate::consistent_hashing)).
 //!
 //! A member is *filled* for a partition when it holds a complete copy. `N` of the filled members *serve* the partition:
 //! targets first, then others by that hash. So an old owner serves until the new one has bootstrapped, and drops out of
-//! each node's view as soon as that node learns of it.
+//! each node's view as soon as that node learns of it. The result is each partition's [`preference_list`].
 
 pub(crate) mod conditions;
 mod decided;
 pub(crate) mod detours;
 mod members;
+mod preference_list;
+mod sloppy_quorum;
 mod zones;
 
 use std::collections::BTreeSet;
@@ -19,260 +21,13 @@ use std::sync::Arc;
 
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
-use crate::quorum::{AckLevel, Locality, QuorumCounts, QuorumState, Receipt, Route};
+use crate::quorum::{Locality, Route};
 pub use conditions::Condition;
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
 pub(crate) use decided::{check_change, equal_shares, propose};
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
-use members::{distinct, ranked};
+pub use preference_list::Replicas;
 use zones::Zones;
-
-/// The replicas of one partition, in preference order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Replicas {
-    /// The replicas that serve requests and count towards quorums: the preference list.
-    pub serving: Vec<NodeId>,
-    /// The replicas that are bootstrapping and will serve later.
-    pub filling: Vec<NodeId>,
-    /// Previous owners that have not reported dropping the partition.
-    pub former: Vec<NodeId>,
-    /// The owners that form quorums under each current partition assignment. Concurrent changes can leave several.
-    layout_quorums: Vec<LayoutQuorum>,
-    /// The zone to which these lists are limited, if any.
-    zone: Option<Arc<str>>,
-}
-
-/// Tells whether a node holds a write.
-type Holds<'a> = &'a dyn Fn(&NodeId) -> bool;
-
-/// The quorum set of one layout.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct LayoutQuorum {
-    /// The members of [`Replicas::serving`] that count towards quorums under this partition assignment.
-    serving_owners: Vec<NodeId>,
-    /// The nodes to which the partition is assigned, whether or not they have its data yet.
-    target_owners: Vec<NodeId>,
-    /// The number of copies on lost disks that are not rebuilt yet. A write that a majority accepted may be left on
-    /// fewer nodes.
-    lost_copies: usize,
-}
-
-impl LayoutQuorum {
-    /// The current or target number of owners, whichever is greater.
-    fn owners(&self) -> usize {
-        self.serving_owners.len().max(self.target_owners.len())
-    }
-
-    /// The number of owners that a write needs. A majority of the current owners is raised to a majority of the target
-    /// owners.
-    fn required_owners(&self, need: QuorumCounts, majority: u8) -> usize {
-        let requested = usize::from(need.nodes.max(need.owners));
-        if requested == usize::from(majority) { requested.max(self.owners() / 2 + 1) } else { requested }
-    }
-}
-
-impl Replicas {
-    /// Computes the replicas from each layout's targets and replica count, the filled members in rank order, and the
-    /// members that are rebuilding a lost copy.
-    fn new(layouts: &[(Vec<NodeId>, usize)], filled: &[NodeId], lost: &[NodeId]) -> Self {
-        let by_layout = |(targets, wanted): &(Vec<NodeId>, usize)| {
-            debug_assert!(distinct(targets.iter().copied()) == *targets, "a layout's owners are distinct");
-            let targets_filled = targets.iter().filter(|node| filled.contains(node));
-            let others = filled.iter().filter(|node| !targets.contains(node));
-            let serving_owners: Vec<NodeId> = targets_filled.chain(others).take(*wanted).copied().collect();
-            let vacancies = wanted - serving_owners.len();
-            let lost_copies = targets.iter().filter(|node| lost.contains(node)).count().min(vacancies);
-            LayoutQuorum { serving_owners, target_owners: targets.clone(), lost_copies }
-        };
-        let mut layout_quorums: Vec<LayoutQuorum> = layouts.iter().map(by_layout).collect();
-        layout_quorums.dedup();
-        let serving = distinct(layout_quorums.iter().flat_map(|layout| &layout.serving_owners).copied());
-        let targets = layouts.iter().flat_map(|(targets, _)| targets);
-        let filling = distinct(targets.filter(|node| !serving.contains(node)).copied());
-        let former = filled.iter().filter(|node| !serving.contains(node)).copied().collect();
-        Self { serving, filling, former, layout_quorums, zone: None }
-    }
-
-    /// Iterates over the nodes that receive every write: serving and bootstrapping replicas.
-    pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.serving.iter().chain(&self.filling).copied()
-    }
-
-    /// Returns whether this node receives every write.
-    #[must_use]
-    pub fn contains(&self, node: NodeId) -> bool {
-        self.all().any(|replica| replica == node)
-    }
-
-    fn quorums(&self) -> impl Iterator<Item = &Vec<NodeId>> {
-        self.layout_quorums.iter().map(|layout| &layout.serving_owners)
-    }
-
-    /// Returns the number of serving replicas per layout; the greatest, if there are sibling layouts.
-    #[must_use]
-    pub fn owners(&self) -> u8 {
-        self.quorums().map(Vec::len).max().unwrap_or(0) as u8
-    }
-
-    /// Returns the size of a majority of [`Self::owners`].
-    #[must_use]
-    pub fn majority(&self) -> u8 {
-        self.owners() / 2 + 1
-    }
-
-    /// Returns the smallest majority of the serving replicas of any layout; 0 if a layout has none.
-    pub(crate) fn least_serving_majority(&self) -> u8 {
-        self.quorums().map(Vec::len).min().filter(|owners| *owners > 0).map_or(0, |owners| owners as u8 / 2 + 1)
-    }
-
-    /// Returns the smallest majority of the target owners of any layout.
-    pub(crate) fn least_target_majority(&self) -> u8 {
-        self.layout_quorums.iter().map(|layout| layout.target_owners.len() as u8 / 2 + 1).min().unwrap_or(0)
-    }
-
-    /// Returns whether fewer replicas serve than a layout has target owners.
-    pub(crate) fn has_vacancy(&self) -> bool {
-        self.layout_quorums.iter().any(|layout| layout.serving_owners.len() < layout.target_owners.len())
-    }
-
-    /// The number of copies per layout, including lost ones that are not rebuilt yet.
-    pub(crate) fn owners_with_lost(&self) -> u8 {
-        let copies = self.layout_quorums.iter().map(|layout| layout.serving_owners.len() + layout.lost_copies);
-        copies.max().unwrap_or(0) as u8
-    }
-
-    /// Returns whether there is one layout, no copy is lost or moving, and every owner is reachable. Any quorum that the
-    /// owners can form is then possible.
-    pub(crate) fn is_healthy(&self, alive: &BTreeSet<NodeId>) -> bool {
-        self.is_settled() && self.serving.iter().all(|node| alive.contains(node))
-    }
-
-    /// Returns whether there is one layout, and no copy is lost or moving.
-    pub(crate) fn is_settled(&self) -> bool {
-        matches!(self.layout_quorums[..], [LayoutQuorum { lost_copies: 0, .. }]) && self.filling.is_empty()
-    }
-
-    /// The majority for a strict read. It counts lost copies, because a smaller quorum could miss a write that a
-    /// majority accepted.
-    pub(crate) fn majority_with_lost(&self) -> u8 {
-        self.owners_with_lost() / 2 + 1
-    }
-
-    /// Returns whether `nodes` includes `needed` serving replicas, or all if there are fewer, in every current layout.
-    #[must_use]
-    pub fn reached(&self, nodes: &[NodeId], needed: u8) -> bool {
-        let count = |quorum: &Vec<NodeId>| quorum.iter().filter(|node| nodes.contains(node)).count();
-        let is_enough = |quorum: &Vec<NodeId>| count(quorum) >= usize::from(needed).min(quorum.len()).max(1);
-        !self.layout_quorums.is_empty() && self.quorums().all(is_enough)
-    }
-
-    /// The state of a request's quorum, given the nodes that have answered and those that are `possible`.
-    pub(crate) fn verdict(&self, need: QuorumCounts, receipt: &Receipt, possible: &[NodeId]) -> QuorumState {
-        debug_assert!(need.nodes > 0, "a quorum has at least one node");
-        debug_assert!(!need.is_strict || need.owners >= need.nodes, "a strict quorum counts only owners");
-        let done = receipt.all();
-        let on_disk = usize::from(need.on_disk);
-        let holders = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
-        let on_disk_now = holders.filter(|holder| !need.is_strict || self.serving.contains(&holder.node)).count();
-        if self.is_quorum(need, &done, possible) && on_disk_now >= on_disk {
-            QuorumState::Reached
-        } else if self.is_quorum(need, possible, possible)
-            && possible.len() >= on_disk
-            // Once all nodes have acknowledged, no further one will report the write on disk.
-            && !possible.iter().all(|node| receipt.contains(*node))
-        {
-            QuorumState::Waiting
-        } else {
-            QuorumState::Impossible
-        }
-    }
-
-    /// The state of a write's quorum. `bootstrapping` lists such replicas that hold the write, `alive` the live nodes,
-    /// and `previous` the earlier owners that may still act as owners.
-    pub(crate) fn verdict_of_write(
-        &self,
-        need: QuorumCounts,
-        receipt: &Receipt,
-        bootstrapping: &[NodeId],
-        possible: &[NodeId],
-        (alive, previous): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
-    ) -> QuorumState {
-        let holds = |node: &NodeId| bootstrapping.contains(node) || receipt.contains(*node);
-        let is_safe = |could: Holds<'_>| match need.is_strict {
-            true => self.meets_every_read_quorum(need, previous, could),
-            false => self.has_target_quorum(need, alive, could),
-        };
-        let may_hold = |node: &NodeId| holds(node) || (alive.contains(node) && !previous.contains(node));
-        match self.verdict(need, receipt, possible) {
-            QuorumState::Reached if is_safe(&holds) => QuorumState::Reached,
-            QuorumState::Impossible => QuorumState::Impossible,
-            // Live previous owners will eventually report their status.
-            _ if is_safe(&may_hold) || previous.iter().any(|node| alive.contains(node)) => QuorumState::Waiting,
-            _ => QuorumState::Impossible,
-        }
-    }
-
-    /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
-    /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
-    /// `tests/tests/models/moves.rs`.)
-    fn meets_every_read_quorum(&self, need: QuorumCounts, previous: &BTreeSet<NodeId>, holds: Holds<'_>) -> bool {
-        if self.filling.is_empty() && previous.is_empty() && self.layout_quorums.len() == 1 {
-            return true;
-        }
-        // The replicas of sibling layouts count together: the next layout may make any of them its owners, with no bootstrap.
-        let missing = count_missing(self.serving.iter().chain(&self.filling).chain(previous), holds);
-        self.layout_quorums.iter().all(|layout| missing <= self.skipped_by_read(layout, need))
-    }
-
-    /// Returns whether enough target owners hold the write, and no more live replicas lack it than a read leaves out.
-    fn has_target_quorum(&self, need: QuorumCounts, alive: &BTreeSet<NodeId>, holds: Holds<'_>) -> bool {
-        let is_moving = |layout: &&LayoutQuorum| layout.target_owners.iter().any(|node| self.filling.contains(node));
-        let holds_or_is_away = |node: &NodeId| holds(node) || !alive.contains(node);
-        self.layout_quorums.iter().filter(is_moving).all(|layout| {
-            let held = layout.target_owners.iter().filter(|node| holds(node)).count();
-            let reachable = layout.target_owners.iter().filter(|node| alive.contains(node)).count();
-            held >= layout.required_owners(need, self.majority()).min(reachable)
-                && count_missing(layout.serving_owners.iter().chain(&layout.target_owners), &holds_or_is_away)
-                    <= self.skipped_by_read(layout, need)
-        })
-    }
-
-    /// The number of owners that a read with the same quorum leaves out.
-    fn skipped_by_read(&self, layout: &LayoutQuorum, need: QuorumCounts) -> usize {
-        layout.owners().saturating_sub(layout.required_owners(need, self.majority()))
-    }
-
-    /// Returns whether there is one layout, and the owners among `nodes` are a quorum whichever others can answer.
-    #[inline]
-    pub(crate) fn has_enough_owners(&self, need: QuorumCounts, nodes: &[NodeId]) -> bool {
-        let [layout] = &self.layout_quorums[..] else { return false };
-        let needed = usize::from(need.nodes.max(need.owners));
-        nodes.len() >= needed && layout.serving_owners.iter().filter(|node| nodes.contains(node)).count() >= needed
-    }
-
-    /// Returns whether `nodes` is a quorum in every current layout, given that only `possible` can answer.
-    #[inline]
-    pub(crate) fn is_quorum(&self, need: QuorumCounts, nodes: &[NodeId], possible: &[NodeId]) -> bool {
-        if self.has_enough_owners(need, nodes) {
-            return true;
-        }
-        let stand_ins = |of: &[NodeId]| of.iter().filter(|node| !self.serving.contains(node)).count();
-        let by_layout = |LayoutQuorum { serving_owners: quorum, lost_copies: lost, .. }: &LayoutQuorum| {
-            let owners = |of: &[NodeId]| quorum.iter().filter(|node| of.contains(node)).count();
-            // Stand-ins count only up to the number of this layout's absent owners.
-            let absent = quorum.len() - owners(possible);
-            let wanted = usize::from(need.nodes).min(owners(possible) + stand_ins(possible).min(absent));
-            owners(nodes) + stand_ins(nodes).min(absent) >= wanted
-                && owners(nodes) >= usize::from(need.owners).min(quorum.len() + lost)
-        };
-        !nodes.is_empty() && !self.layout_quorums.is_empty() && self.layout_quorums.iter().all(by_layout)
-    }
-}
-
-/// Returns the number of distinct nodes that lack a write.
-fn count_missing<'n>(nodes: impl Iterator<Item = &'n NodeId>, holds: Holds<'_>) -> usize {
-    BTreeSet::from_iter(nodes).into_iter().filter(|node| !holds(node)).count()
-}
 
 /// One node's view of the cluster: members, owners and liveness. Liveness is advisory.
 #[derive(Clone, Debug)]
@@ -361,30 +116,6 @@ impl View {
     /// The destination of reads and writes: the first live owner, or else the first stand-in.
     pub(crate) fn first_hop(&self, route: Route) -> Option<NodeId> {
         self.coordinator_for(route.partition, route.locality).or_else(|| self.stand_ins_on(route).first().copied())
-    }
-
-    /// Returns one live stand-in for each unreachable owner, as far as there are nodes.
-    ///
-    /// Bootstrapping replicas come first, as they receive every write anyway. The rest follow by their rank for the
-    /// partition.
-    #[must_use]
-    pub fn stand_ins(&self, partition: PartitionId) -> Vec<NodeId> {
-        self.stand_ins_on(partition.into())
-    }
-
-    /// As [`View::stand_ins`]. For the replicas of one zone, only nodes of that zone stand in.
-    pub(crate) fn stand_ins_on(&self, route: Route) -> Vec<NodeId> {
-        let replicas = self.replicas_on(route);
-        let absent = replicas.serving.iter().filter(|node| !self.alive.contains(node)).count();
-        if absent == 0 {
-            return Vec::new();
-        }
-        let is_near = |node: &NodeId| replicas.zone.as_deref().is_none_or(|zone| zone == self.zone(*node));
-        let is_candidate = |node: &NodeId| self.alive.contains(node) && is_near(node);
-        let filling = replicas.filling.iter().copied().filter(is_candidate);
-        let others = self.members.current().map(|(node, _)| *node);
-        let others: Vec<NodeId> = others.filter(|node| is_candidate(node) && !replicas.contains(*node)).collect();
-        filling.chain(ranked(&others, route.partition)).take(absent).collect()
     }
 
     /// Returns the digest that tags reports about a partition: [`placement`](Self::placement), altered if no node

@@ -26,6 +26,21 @@
 //! Cells are stored in name order. The name of a list element is its [`Position`], and score order comes from an index
 //! in memory. Reads hide expired entries until a write or a background sweep removes them.
 //!
+//! # The techniques of Dynamo
+//!
+//! Each has a module in the source, whose opening comment says how it works here and how it differs from the paper.
+//!
+//! | Technique | Module | Public items |
+//! |---|---|---|
+//! | consistent hashing | `consistent_hashing` | [`PartitionId`], [`View::replicas`] |
+//! | preference lists | `layout::preference_list` | [`Replicas`] |
+//! | vector clocks | `vector_clock` | [`Context`], [`Dot`] |
+//! | sloppy quorums | `layout::sloppy_quorum` | [`Quorum`], [`View::stand_ins`] |
+//! | hinted handoff | `core::ownership::hinted_handoff` | [`HintStats`] |
+//! | read repair | `core::coordinate::read::read_repair` | [`Quorum::write_back`] |
+//! | anti-entropy, Merkle trees | `core::anti_entropy`, `merkle_tree` | [`HashTree`] |
+//! | gossip, failure detection | `cluster::gossip`, `failure_detection` | [`Cluster`], [`Detector`] |
+//!
 //! # Example
 //!
 //! A write is acknowledged only when its quorum holds it. With the default settings a node holds a write once the
@@ -63,18 +78,18 @@ mod application;
 mod capabilities;
 mod cluster;
 mod cluster_metadata;
-mod context;
+mod consistent_hashing;
 mod core;
 mod coverage;
-mod detector;
 mod digest;
 mod duplicate_id;
 mod error;
-mod hash_tree;
+mod failure_detection;
 mod id;
 #[doc(hidden)]
 pub mod key_hash;
 mod layout;
+mod merkle_tree;
 mod message;
 mod model;
 mod operation;
@@ -87,6 +102,7 @@ mod residual;
 #[cfg(feature = "world")]
 pub mod sim;
 mod store;
+mod vector_clock;
 #[doc(hidden)]
 pub mod wal;
 
@@ -109,8 +125,6 @@ pub use cluster_metadata::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
 };
 #[doc(hidden)]
-pub use context::{Context, MAX_RUN_EVENTS};
-#[doc(hidden)]
 pub use core::{
     Action, Brief, Confirmation, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability,
     Event, Executed, HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now,
@@ -120,15 +134,13 @@ pub use core::{
 #[doc(hidden)]
 pub use coverage::Sweep;
 #[doc(hidden)]
-pub use detector::HEARTBEAT_MS;
-#[doc(hidden)]
-pub use detector::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
-#[doc(hidden)]
 pub use duplicate_id::{Callers, Objection, REFUSED_MS};
 #[doc(hidden)]
 pub use error::{DAMAGED, StoreError};
 #[doc(hidden)]
-pub use hash_tree::{FANOUT, HashTree, LEAVES};
+pub use failure_detection::HEARTBEAT_MS;
+#[doc(hidden)]
+pub use failure_detection::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
 #[doc(hidden)]
 pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
 #[doc(hidden)]
@@ -136,6 +148,8 @@ pub use layout::{
     Condition, DEFAULT_REPLICAS, Layout, LayoutChange, Layouts, MAX_REPLICAS, Member, Members, PartitionSet, Presence,
     Proposal, Refused, Replicas, View,
 };
+#[doc(hidden)]
+pub use merkle_tree::{FANOUT, HashTree, LEAVES};
 #[doc(hidden)]
 pub use message::{
     Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, HandoverMessage, History, KeyState, Message,
@@ -156,7 +170,7 @@ pub use operation::{
 #[doc(hidden)]
 pub use pack::bundle::Items;
 #[doc(hidden)]
-pub use partition::procedure::{Mapped, NoProcedures, Procedures};
+pub use partition::calls::procedure::{Mapped, NoProcedures, Procedures};
 #[doc(hidden)]
 pub use partition::{
     Applied, Cargo, CargoCell, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition,
@@ -173,6 +187,8 @@ pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};
 pub use residual::Residual;
 #[doc(hidden)]
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
+#[doc(hidden)]
+pub use vector_clock::{Context, MAX_RUN_EVENTS};
 
 // Aliases for renamed items.
 #[doc(hidden)]
@@ -191,7 +207,7 @@ pub mod service {
         model::place::{CellId, CellKind},
         operation::{Answer, ByteString, Failure, Found, Observed, Operation, Read, Request, Write, Written},
         partition::Keys,
-        partition::procedure::{Mapped, Procedures},
+        partition::calls::procedure::{Mapped, Procedures},
         quorum::{Locality, Quorum, QuorumKind, Receipt},
         record::CellState,
     };
@@ -232,8 +248,8 @@ pub mod driver {
         cluster::{Cluster, PING_MS},
         cluster_metadata::Decisions,
         core::{Action, Core, Durability, Event, MergeReport, Now, RequestId, RetryPolicy, Settings, TICK_MS},
-        detector::HEARTBEAT_MS,
         error::{DAMAGED, StoreError},
+        failure_detection::HEARTBEAT_MS,
         id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS},
         layout::{
             Condition, DEFAULT_REPLICAS, Layout, LayoutChange, Member, Members, PartitionSet, Presence, Proposal,

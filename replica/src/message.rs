@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use crdt::Content;
 use serde::{Deserialize, Serialize};
 
-use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, Seen};
 use crate::model::place::{CellId, Place};
 use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Written};
 use crate::quorum::AckLevel;
 use crate::record::CellState;
 use crate::residual::Residual;
+use crate::vector_clock::{Context, MAX_RUN_EVENTS};
 
 pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};

@@ -26,15 +26,15 @@
 //!
 //! Cells are stored in name order. A list element's name is a [`Position`](position::Position) that sorts between its
 //! neighbours and is unique to its write, so concurrent pushes are all kept. Score order is not stored.
-//! `partition::rank_index` builds it from the cells on first use, by score and then by name, and caches it for large
+//! `partition::indexes::ranks` builds it from the cells on first use, by score and then by name, and caches it for large
 //! keys.
 //!
 //! # Expiry
 //!
 //! The `Deadline` cell holds a key's TTLs. Each sibling of a string has its own. The rest of the key shares one, which
 //! expires the entries written before the expiry time; of concurrent TTLs the longest wins. Reads hide expired entries
-//! (`partition::expiry`) until a write or a background sweep removes them. A field may also have TTLs of its own, in its
-//! cell (`partition::field_expiry`).
+//! (`partition::expiry::hide`) until a write or a background sweep removes them. A field may also have TTLs of its own, in its
+//! cell (`partition::expiry::field_ttl`).
 
 pub(crate) mod carry;
 pub(crate) mod feed;

@@ -6,7 +6,6 @@
 use crdt::{Decimal, reading};
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
 use crate::model::carry::{Run, carry_in};
@@ -16,6 +15,7 @@ use crate::quorum::Route;
 use crate::quorum::{Part, Quorum, Receipt};
 use crate::record::{self, CellState, KeyHash};
 use crate::store::prefix_end;
+use crate::vector_clock::Context;
 
 /// A request for one key (or, where the operation has none, for one partition).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,10 +27,10 @@ use std::collections::BTreeMap;
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
 use smallvec::SmallVec;
 
-use crate::context::{self, Context, MAX_RUN_EVENTS};
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry, NodeId, Seen};
 use crate::record::CellState;
+use crate::vector_clock::{self, Context, MAX_RUN_EVENTS};
 
 /// The first moment of 2025, as a hybrid clock reading.
 const EPOCH: u64 = 1_735_689_600_000 << 16;
@@ -212,7 +212,7 @@ impl<'n> Packer<'n> {
         }
         self.number(context.intervals().count() as u64);
         for (node, interval) in context.intervals() {
-            let first = context::dot_at(node, interval.first);
+            let first = vector_clock::dot_at(node, interval.first);
             let actor = self.actors.number(&first.actor);
             self.number(actor);
             self.number(first.counter);
@@ -404,7 +404,7 @@ impl<'b> Unpacker<'b> {
         for _ in 0..self.count()? {
             let number = self.number()?;
             let first = Dot { actor: self.actors.actor(number)?, counter: self.number()? };
-            let interval = context::interval_from(&first, self.number()?);
+            let interval = vector_clock::interval_from(&first, self.number()?);
             let interval = interval.ok_or_else(|| damaged("an interval is out of range"))?;
             // Intervals of one node must have a gap between them.
             if before.is_some_and(|before| before >= (first.actor.node, interval.first - 1)) {
@@ -489,9 +489,9 @@ impl<'b> Unpacker<'b> {
 #[cfg(test)]
 mod tests {
     use super::{ActorTable, Packer, Unpacker};
-    use crate::context::Context;
     use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, Seen};
     use crate::record::{CellState, KeyRecord};
+    use crate::vector_clock::Context;
     use crdt::{Content, Decimal, Hlc, Mark, Tally};
     use quickcheck::quickcheck;
 

@@ -6,105 +6,64 @@
 //!
 //! Invariants: the clock and the cells change in one atomic batch; `K` advances only by local writes, received deltas,
 //! and completed anti-entropy batches or streams; a replica with a dot in `K` has removed everything that the dot's
-//! author had seen. An owner applies events in causal order (`waiting.rs`).
+//! author had seen. An owner applies events in causal order (`causal_order/waiting.rs`).
 //!
 //! Based on Gonçalves, Almeida, Baquero, Fonte: *Concise Server-Wide Causality Management for Eventually Consistent
 //! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
+//!
+//! | to follow | start in |
+//! |---|---|
+//! | a write on its coordinator | [`mod@write`], or [`plain`] for a key without siblings; [`calls`] for a command or script |
+//! | a read | [`inspect`] |
+//! | a delta or page from another replica | [`causal_order`] |
+//! | what another replica is sent | [`anti_entropy`] |
+//! | what is stored | [`records`], [`indexes`] |
+//! | work in the background | [`expiry`], [`compaction`], [`integrity`], [`slot_moves`] |
 
-mod actor_table_recovery;
-mod cancellation;
-mod cargo;
-mod cells;
-mod clear;
-mod conflict_index;
-mod cursor;
-mod damaged;
-mod eviction;
-mod execute;
+mod anti_entropy;
+pub(crate) mod calls;
+mod causal_order;
+mod compaction;
 mod expiry;
-mod expiry_index;
-mod feed;
-mod feed_index;
-mod field_expiry;
-mod field_index;
-mod fold;
-mod held;
-mod increment;
+mod indexes;
 pub(crate) mod inspect;
-mod keys;
-mod lag;
-mod large_value;
-mod log;
-mod lost;
-mod map;
-mod merge;
-mod meta;
-mod meter;
-mod needs;
-mod noted;
-mod open;
-mod page_size;
-mod pending;
+mod integrity;
 mod plain;
-mod plain_removal;
-pub(crate) mod procedure;
-mod rank_index;
-mod reach;
-pub(crate) mod reduced;
-mod references;
-mod release;
-mod removal;
-mod removed;
-pub(crate) mod replay;
-mod retire;
-mod retraction;
-mod scrub_slices;
+pub(crate) mod records;
 mod share;
-mod stability;
+mod slot_moves;
 mod state;
-mod stream;
-mod sync;
-mod target;
-mod transfer;
-mod trim;
-mod ttl;
-mod verify;
-mod waiting;
-mod walk;
-mod watches;
 mod write;
-mod write_elision;
 
-pub use actor_table_recovery::introduce_anew;
-pub use cargo::{Cargo, CargoCell};
-pub use eviction::{Evictable, Evicted, EvictionCandidate};
-pub(crate) use execute::{SpanOutcome, WriteOp};
+pub(crate) use anti_entropy::missing::Backlog;
+pub(crate) use anti_entropy::page_size::Receiver;
+pub(crate) use calls::execute::{SpanOutcome, WriteOp};
+pub use calls::keys::Keys;
+pub use calls::keys::feed::{FeedChange, FeedGap, FeedPage, FeedPosition};
+pub use calls::keys::frozen::Frozen;
+pub(crate) use calls::reach::CallSpan;
+pub use calls::reach::Locate;
+pub use causal_order::merge::MergeNote;
+pub(crate) use causal_order::merge::Merged;
+pub(crate) use causal_order::waiting::Piece;
+pub(crate) use indexes::ranks::IndexBudget;
 pub(crate) use inspect::KeyView;
-pub use keys::Keys;
-pub use keys::feed::{FeedChange, FeedGap, FeedPage, FeedPosition};
-pub use keys::frozen::Frozen;
-pub use merge::MergeNote;
-pub(crate) use merge::Merged;
-pub use noted::{Noted, WriteNote};
-pub(crate) use page_size::Receiver;
-pub(crate) use pending::{PendingWrite, Sweep, WriteEnv};
 pub use plain::Applied;
-pub(crate) use rank_index::IndexBudget;
-pub(crate) use reach::CallSpan;
-pub use reach::Locate;
-pub use replay::Replay;
-pub use retraction::Retraction;
+pub use records::actor_table_recovery::introduce_anew;
+pub use records::replay::Replay;
+pub use records::walk::{Start, VisitCell, VisitValues};
 pub(crate) use share::{Changed, Partitions, Watcher};
+pub use slot_moves::moved_cells::{Cargo, CargoCell};
+pub use slot_moves::retraction::Retraction;
 pub(crate) use state::{Limits, PartitionView, Peer};
-pub(crate) use sync::Backlog;
-pub(crate) use waiting::Piece;
-pub use walk::{Start, VisitCell, VisitValues};
+pub use write::eviction::{Evictable, Evicted, EvictionCandidate};
+pub use write::notes::{Noted, WriteNote};
+pub(crate) use write::pending::{PendingWrite, Sweep, WriteEnv};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::key_hash::KeyGuard;
@@ -112,25 +71,26 @@ use crate::message::{ClockNote, LastEvent};
 use crate::model::feed::{CANCELLATIONS, RETRACTIONS};
 use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
-use crate::partition::cancellation::Cancellations;
-use crate::partition::feed::Feeds;
-use crate::partition::lag::LagSamples;
-use crate::partition::log::DotLog;
-use crate::partition::lost::LostDots;
-use crate::partition::meta::LiveMeta;
-use crate::partition::release::Survey;
-use crate::partition::removed::Removed;
-use crate::partition::replay::load_actors;
-use crate::partition::stability::Stability;
+use crate::partition::anti_entropy::lag::LagSamples;
+use crate::partition::anti_entropy::log::DotLog;
+use crate::partition::causal_order::lost_events::Survey;
+use crate::partition::causal_order::waiting::{Announced, HeldDeltas, Waiting};
+use crate::partition::compaction::residuals::LostDots;
+use crate::partition::compaction::stability::Stability;
+use crate::partition::integrity::verify::Checksums;
+use crate::partition::records::meta::LiveMeta;
+use crate::partition::records::replay::load_actors;
+use crate::partition::slot_moves::removed_entries::Removed;
 use crate::partition::state::{Caches, CatchUp, Cleanup, Damage};
-use crate::partition::verify::Checksums;
-use crate::partition::waiting::{Announced, HeldDeltas, Waiting};
-use crate::partition::write_elision::ObservedCounter;
+use crate::partition::write::cancellation::Cancellations;
+use crate::partition::write::elision::ObservedCounter;
+use crate::partition::write::feed::Feeds;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, Table, Txn};
+use crate::vector_clock::Context;
 use crate::wal;
 
-pub(crate) use verify::{NO_TICKET, ScrubReport, Size};
+pub(crate) use integrity::verify::{NO_TICKET, ScrubReport, Size};
 
 /// One replica of a partition. The fields that every request reads come first, so that they share cache lines.
 #[derive(Clone, Debug)]
@@ -486,7 +446,7 @@ impl Partition {
         } else {
             if !self.announced.is_current && self.is_eager() {
                 // This node may have handed off its previous event.
-                self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
+                self.add_needs(&causal_order::needs::with_previous_dot(&Context::new(), &dot));
             }
             if let Some(feeds) = &mut self.feeds {
                 feeds.note(place);

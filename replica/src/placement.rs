@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::consistent_hashing::rendezvous_score;
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use flow::Flow;
@@ -95,11 +96,6 @@ impl Owners {
         }
         load
     }
-}
-
-/// The rank of a node for a partition: by rendezvous hashing (Thaler and Ravishankar 1998).
-pub(crate) fn rendezvous_score(node: NodeId, partition: PartitionId) -> u64 {
-    mix(hash_of(node.0.as_bytes()) ^ mix(u64::from(partition.number()) + 1))
 }
 
 /// The move of one replica to another node.

@@ -34,6 +34,7 @@ pub struct Quorum {
     pub kind: QuorumKind,
     /// Whether a read that finds differing replicas writes its result back to a quorum before it answers. No later read
     /// with an overlapping quorum then returns an older value (Attiya, Bar-Noy, Dolev 1995).
+    #[doc(alias = "read_repair")]
     pub write_back: bool,
     /// The owners that coordinate the request and count towards its quorum.
     pub locality: Locality,

@@ -25,7 +25,6 @@ use crdt::Content;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
@@ -33,6 +32,7 @@ use crate::model::feed;
 use crate::model::namespace::KeysByNamespace;
 use crate::model::place::{CellId, CellKind, Counts, PlaceRef};
 use crate::residual::Residual;
+use crate::vector_clock::Context;
 
 pub(crate) const VERSION: u8 = 5;
 

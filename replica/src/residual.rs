@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::context::Context;
+use crate::vector_clock::Context;
 
 static EMPTY: LazyLock<Context> = LazyLock::new(Context::new);
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The layers of a folder, from the top. A module may import only from the rows below its own.
+/// The layers of a folder, from the top. A module may import only from the rows below its own. A row may name submodules.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "server/src",
@@ -63,7 +63,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "wal",
             "record",
             "layout residual",
-            "context detector hash_tree model placement quorum",
+            "failure_detection merkle_tree model placement quorum vector_clock",
+            "consistent_hashing",
             "digest",
             "error id",
         ],
@@ -85,19 +86,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "replica/src/partition",
         &[
-            "map state",
-            "execute held reduced release transfer",
-            "procedure stream sync verify",
-            "keys merge",
-            "cancellation fold",
-            "cargo eviction feed field_expiry field_index inspect trim ttl write",
-            "references",
-            "plain plain_removal retraction scrub_slices",
-            "cells removed",
-            "clear expiry increment",
-            "cursor damaged expiry_index pending removal write_elision",
-            "conflict_index feed_index open walk",
-            "actor_table_recovery lag large_value log lost meta meter needs noted page_size rank_index reach replay retire share stability target waiting watches",
+            "calls/map state",
+            "calls/execute causal_order/held calls/reduced causal_order/lost_events causal_order/transfer",
+            "calls/procedure anti_entropy/stream anti_entropy/missing integrity/verify",
+            "calls/keys causal_order/merge",
+            "write/cancellation compaction/counters",
+            "slot_moves/moved_cells write/eviction write/feed expiry/field_ttl expiry/field_index inspect write/trim expiry/key_ttl write/execute",
+            "slot_moves/references",
+            "plain write/remove_plain slot_moves/retraction integrity/scrub_slices",
+            "records/cells slot_moves/removed_entries",
+            "write/clear expiry/hide write/increment",
+            "records/cursor integrity/damaged expiry/key_index write/pending write/remove_by_prefix write/elision",
+            "indexes/conflicts indexes/feeds records/open records/walk",
+            "records/actor_table_recovery anti_entropy/lag records/large_value anti_entropy/log compaction/residuals records/meta records/meter causal_order/needs write/notes anti_entropy/page_size indexes/ranks calls/reach records/replay compaction/incarnations share compaction/stability write/target causal_order/waiting indexes/watches",
         ],
     ),
     (
@@ -190,13 +191,14 @@ fn imports<'t>(module: &[&'t str], code: &'t str, lib: &'t str) -> Vec<Vec<&'t s
 
 /// The imports of a module that do not point down these layers, which are those of the module `parent`.
 fn upward(rows: &[&str], parent: &[&str], module: &[&str], text: &str, lib: &str) -> Vec<String> {
-    let row = |name: &str| rows.iter().position(|row| row.split(' ').any(|it| it == name));
-    let own = module[parent.len()];
-    let own_row = row(own).unwrap_or_else(|| panic!("give {own} a row in LAYERS"));
-    let is_upward = |path: &Vec<&str>| {
-        let other = path.strip_prefix(parent).and_then(<[_]>::first).filter(|other| **other != own);
-        other.and_then(|other| row(other)).is_some_and(|row| row <= own_row)
+    // The row of a path, and the name by which that row has it.
+    let place = |path: &[&str]| {
+        let below = path.strip_prefix(parent)?;
+        let has_path = |name: &&str| below.starts_with(&name.split('/').collect::<Vec<_>>());
+        rows.iter().enumerate().find_map(|(index, row)| Some((index, row.split(' ').find(has_path)?)))
     };
+    let (own_row, own) = place(module).unwrap_or_else(|| panic!("give {} a row in LAYERS", module.join("/")));
+    let is_upward = |path: &Vec<&str>| place(path).is_some_and(|(row, other)| other != own && row <= own_row);
     let code = code(text);
     let found = imports(module, &code, lib).into_iter().filter(is_upward);
     found.map(|path| format!("{} imports {}", module.join("::"), path.join("::"))).collect()
@@ -211,7 +213,8 @@ fn no_module_imports_from_its_own_or_a_higher_layer() {
         for (path, text) in files(folder, "rs") {
             let path = path.with_extension("");
             let module: Vec<&str> = path.iter().skip(2).filter_map(|name| name.to_str()).collect();
-            if !matches!(module[..], ["lib" | "main"]) {
+            let only_lists_modules = code(&text).split_terminator("; ").all(|item| item.contains("mod "));
+            if !matches!(module[..], ["lib" | "main"]) && !only_lists_modules {
                 faults.extend(upward(rows, &parent[2..], &module, &text, &lib));
             }
         }

@@ -1,4 +1,7 @@
 //! Resettable counters and numbers. They count exactly the increments that no visible reset has seen, in bounded space.
+//!
+//! The server stores a counter as the tallies of one cell ([`Tallies`], [`rules::number`](crate::rules::number)). It increments them in
+//! `replica/src/partition/write/increment.rs`.
 
 #[cfg(feature = "json")]
 mod documents;

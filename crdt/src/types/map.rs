@@ -1,4 +1,7 @@
 //! Maps whose values are replicated types, nested to any depth.
+//!
+//! A hash of the server has one cell for each field, whose concurrent values are its [siblings](crate::reading::siblings). The writes are in
+//! `replica/src/partition/write/execute.rs`. Nested values are stored as a document.
 
 pub(crate) mod keyed;
 mod packed;

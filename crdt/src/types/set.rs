@@ -1,4 +1,7 @@
 //! Sets: add-wins, remove-wins and last-writer-wins.
+//!
+//! A set of the server has one cell for each member, which exists while it [has a live entry](crate::reading::is_present). Adds win there
+//! too. The writes are in `replica/src/partition/write/execute.rs`.
 
 use std::borrow::Borrow;
 

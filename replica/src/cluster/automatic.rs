@@ -167,7 +167,7 @@ mod tests {
 
     use crate::cluster::Cluster;
     use crate::cluster::interface::ClusterAction;
-    use crate::detector::HEARTBEAT_MS;
+    use crate::failure_detection::HEARTBEAT_MS;
     use crate::id::{Incarnation, NodeId, PARTITIONS, PartitionId};
     use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence};
 

@@ -1,4 +1,10 @@
-//! Merges the member lists and heartbeats that other nodes send.
+//! Gossip-based membership: each node writes its own entry of the member list, and merges the lists that other nodes send.
+//!
+//! A heartbeat has a digest of its sender's list. Where the digests differ, the nodes exchange their lists, and each keeps the
+//! newer entry of every node. The committed layouts travel in the same list.
+//!
+//! In Dynamo, a node reconciles its list with one random peer each second, and an operator adds and removes nodes. Here a change
+//! reaches all neighbours with the next heartbeat, and a node joins by connecting to any member. As in Dynamo, a failure removes no member.
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::{ClusterAction, Gossip, MAX_VERSION};

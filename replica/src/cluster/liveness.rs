@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use crate::cluster::interface::{ClusterAction, Gossip};
 use crate::cluster::{Cluster, SILENCE_MS};
-use crate::detector::{Detector, Opinion, Word};
+use crate::failure_detection::{Detector, Opinion, Word};
 use crate::id::{NodeId, PartitionId};
 
 /// Up to this many members, every node watches all others.
 pub const FULL_MESH_NODES: usize = 16;
-/// The silence after which a node is skipped although others hear it: the link has failed.
-pub(super) const LINK_SILENCE_MS: u64 = 2_500;
+/// The silence after which a node is unreachable although others hear it: the link has failed.
+pub(super) const LINK_UNREACHABLE_AFTER_MS: u64 = 2_500;
 
 /// The state of the link to another node, in both directions.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ impl Cluster {
     /// stalled.
     fn is_recently_seen(&self, node: NodeId, link: PeerLink, now_ms: u64) -> bool {
         let timeout_ms = match self.detector.opinion(node) {
-            Opinion::Alive => LINK_SILENCE_MS,
+            Opinion::Alive => LINK_UNREACHABLE_AFTER_MS,
             Opinion::Doubtful | Opinion::Down => SILENCE_MS,
         };
         // After a stall, a message from one peer can be handled before the tick that credits all others with that time.

@@ -1,18 +1,14 @@
 //! Pings notice a silent peer long before heartbeats do, and carry the conditions that nodes declare.
 //!
-//! | no answer for | the peer is | and |
-//! |---|---|---|
-//! | [`OVERDUE_MS`] | overdue | writes for it wait here, and the other peers are asked to ping it |
-//! | [`SILENT_MS`], if those agree | silent | reads and retryable writes go to the next owner |
-//! | [`SILENCE_MS`](super::SILENCE_MS) | unreachable | so do conditional commands |
+//! A peer that does not answer becomes overdue, and then silent. [Failure detection](crate::failure_detection) has the table of its states.
 //!
-//! A node that is short of CPU can look silent. Conditional commands wait for the last step, so that it does not get a rival for them.
+//! A node that is short of CPU can look silent. Conditional commands wait until it is unreachable, so that it does not get a rival for them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::{ClusterAction, Gossip, Ping};
-use crate::detector::HEARTBEAT_MS;
+use crate::failure_detection::HEARTBEAT_MS;
 use crate::id::{Incarnation, NodeId};
 use crate::layout::conditions::{Condition, Conditions, Declared};
 use crate::layout::detours::{Detour, Detours};
@@ -20,11 +16,11 @@ use crate::layout::detours::{Detour, Detours};
 /// The interval at which the shell calls [`Cluster::ping`].
 pub const PING_MS: u64 = 50;
 /// Two usual round trips are added to each of these times.
-const OVERDUE_MS: u64 = 150;
-pub(crate) const SILENT_MS: u64 = 500;
+const OVERDUE_AFTER_MS: u64 = 150;
+pub(crate) const SILENT_AFTER_MS: u64 = 500;
 /// An idle link is pinged once its heartbeat is late. So a node that is cut off knows it before its peers bypass it.
 const IDLE_MS: u64 = HEARTBEAT_MS + PING_MS / 2;
-const _: () = assert!(IDLE_MS + PING_MS + OVERDUE_MS < SILENT_MS);
+const _: () = assert!(IDLE_MS + PING_MS + OVERDUE_AFTER_MS < SILENT_AFTER_MS);
 /// The usual round trip is the median of this many.
 const ROUND_TRIPS: usize = 5;
 /// A node with a bad disk first waits this long for others to declare the same, as those on a shared disk do.
@@ -78,7 +74,7 @@ impl Link {
         self.awaited_from_ms.take_if(|from_ms| asked_ms >= *from_ms);
         self.waited_ms = 0;
         // An answer that was held up does not tell whether the peer has gone on without this node since.
-        if self.is_overdue && !self.is_resuming && now_ms > asked_ms + 2 * OVERDUE_MS {
+        if self.is_overdue && !self.is_resuming && now_ms > asked_ms + 2 * OVERDUE_AFTER_MS {
             self.is_resuming = true;
             self.overdue_until_ms = now_ms;
             self.awaited_from_ms = Some(now_ms + 1);
@@ -137,7 +133,7 @@ impl Cluster {
                 continue;
             };
             link.waited_ms += listened_ms;
-            link.is_overdue |= link.has_waited(OVERDUE_MS);
+            link.is_overdue |= link.has_waited(OVERDUE_AFTER_MS);
             has_doubts |= link.is_overdue;
         }
         self.find_silent_peers(now_ms);
@@ -208,11 +204,11 @@ impl Cluster {
     /// a link has failed, and it goes on coordinating.
     fn is_silent_for_all(&self, node: NodeId, now_ms: u64) -> bool {
         let Some(suspect) = self.pings.links.get(&node) else { return false };
-        if !self.view.alive.contains(&node) || !suspect.has_waited(OVERDUE_MS) {
+        if !self.view.alive.contains(&node) || !suspect.has_waited(OVERDUE_AFTER_MS) {
             return false;
         }
         let mut has_witness = false;
-        let mut is_long = suspect.has_waited(SILENT_MS);
+        let mut is_long = suspect.has_waited(SILENT_AFTER_MS);
         for (other, link) in &self.pings.links {
             if link.is_overdue || !self.view.alive.contains(other) || !self.is_neighbour(*other) {
                 continue;

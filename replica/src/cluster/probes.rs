@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::{ClusterAction, Gossip, Probe, ProbeBody};
-use crate::cluster::liveness::LINK_SILENCE_MS;
-use crate::detector::HEARTBEAT_MS;
+use crate::cluster::liveness::LINK_UNREACHABLE_AFTER_MS;
+use crate::failure_detection::HEARTBEAT_MS;
 use crate::id::NodeId;
 use crate::layout::detours::{Detour, Detours};
 
@@ -116,7 +116,7 @@ impl Cluster {
                     let search = Search {
                         peers: [peer].into(),
                         detour: Detour::Through(peer, lacks),
-                        until_ms: now_ms + LINK_SILENCE_MS,
+                        until_ms: now_ms + LINK_UNREACHABLE_AFTER_MS,
                     };
                     probes.searches.insert(from, search);
                 }

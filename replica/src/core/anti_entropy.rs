@@ -11,6 +11,8 @@
 //! 5. B reports its new clock ([`Receiver::on_transfer_end`]). Dots that all replicas have are *stable*, and leave the log.
 //!
 //! Any of these messages may be lost. The clocks are then not known to agree, so a later round tries again.
+//!
+//! Dynamo finds missed writes by comparing Merkle trees. Here those only [verify](merkle) that equal clocks mean equal data.
 
 mod in_flight;
 mod merkle;

@@ -54,6 +54,7 @@ pub enum RetryPolicy {
 
 /// Statistics on the data that a node holds as a stand-in for unreachable owners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "HintedHandoff")]
 pub struct HintStats {
     /// The approximate size of that data.
     pub bytes: u64,

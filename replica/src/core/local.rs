@@ -24,7 +24,6 @@ use std::sync::Arc;
 
 use causal::HybridClock;
 
-use crate::context::Context;
 use crate::core::local::checkpoint::Output;
 use crate::core::local::clock::{ClockLeads, MAX_DRIFT_MS};
 use crate::core::local::durability::Deferred;
@@ -37,9 +36,10 @@ use crate::id::{Actor, PartitionId};
 use crate::key_hash::KeyGuard;
 use crate::layout::View;
 use crate::message::Ticket;
-use crate::partition::procedure::{NoProcedures, Procedures};
+use crate::partition::calls::procedure::{NoProcedures, Procedures};
 use crate::partition::{IndexBudget, Partition, Partitions};
 use crate::store::{BatchSeq, Store, Table};
+use crate::vector_clock::Context;
 
 #[derive(Debug)]
 pub(super) struct Local {

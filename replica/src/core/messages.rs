@@ -1,6 +1,5 @@
 //! Validates the messages of other replicas and dispatches them to the parts. So are the results of a flush.
 
-use crate::context::Context;
 use crate::core::coordinate::{Caller, Origin};
 use crate::core::local::durability::Deferred;
 use crate::core::local::turn_state::TurnState;
@@ -9,6 +8,7 @@ use crate::id::NodeId;
 use crate::message::{Delivery, IncarnationLimit, Message, Page, SurveyAnswer};
 use crate::quorum::{AckLevel, Part};
 use crate::store::BatchSeq;
+use crate::vector_clock::Context;
 
 impl Core {
     /// Handles a message, unless it must wait for a job.

@@ -10,12 +10,12 @@ pub(super) mod zones;
 
 use std::collections::BTreeMap;
 
-use crate::context::Context;
 use crate::core::SoleWrites;
 use crate::core::local::Local;
 use crate::core::replicate::bundles::Bundles;
 use crate::core::replicate::zones::ZoneLagSamples;
 use crate::id::PartitionId;
+use crate::vector_clock::Context;
 
 #[derive(Debug)]
 pub(super) struct Replication {

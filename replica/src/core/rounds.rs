@@ -1,11 +1,11 @@
 //! The work of a tick, and the steps of each part in a partition's round of [anti-entropy](super::anti_entropy).
 
-use crate::context::Context;
 use crate::core::local::turn_state::TurnState;
 use crate::core::ownership::dormant::DORMANT_ROUNDS;
 use crate::core::{ANSWER_TIMEOUT_MS, Core, TICKS_PER_ROUND};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::ClockNote;
+use crate::vector_clock::Context;
 
 impl Core {
     pub(super) fn on_tick(&mut self, turn: &mut TurnState<'_>) {

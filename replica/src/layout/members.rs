@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::consistent_hashing::ranked;
 use crate::digest::{hash_of, mix};
 use crate::id::{ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
 use crate::layout::Replicas;
 use crate::layout::decided::{self, Layout, Layouts};
-use crate::placement::{Owners, Role, rendezvous_score};
+use crate::placement::{Owners, Role};
 
 /// The number of replicas of each partition in a new cluster.
 pub const DEFAULT_REPLICAS: u8 = 3;
@@ -296,13 +297,6 @@ impl Members {
         let named = self.current().find(|(node, _)| self.name(**node) == name);
         named.or_else(|| self.current().find(|(node, _)| node.to_string() == name)).map(|(node, _)| *node)
     }
-}
-
-/// The nodes by their rank for a partition, the greatest first.
-pub(super) fn ranked(nodes: &[NodeId], partition: PartitionId) -> Vec<NodeId> {
-    let mut order: Vec<(u64, NodeId)> = nodes.iter().map(|node| (rendezvous_score(*node, partition), *node)).collect();
-    order.sort_unstable_by(|x, y| y.cmp(x));
-    order.into_iter().map(|(_, node)| node).collect()
 }
 
 /// The nodes in their order, each only once.

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::{NodeId, PartitionId};
-use crate::layout::{LayoutQuorum, Replicas, View};
+use crate::layout::preference_list::LayoutQuorum;
+use crate::layout::{Replicas, View};
 use crate::placement::DEFAULT_ZONE;
 use crate::quorum::{Locality, Nodes, Route};
 

@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::Context;
 use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
 use crate::message::{Change, Compared, KeyState, Message, MissingKeys, Page, StreamedRange};
 use crate::operation::{Operation, Write};
+use crate::vector_clock::Context;
 
 /// The margin by which an incarnation may be ahead of both the clock and the member list, as a few restarts may not
 /// have been gossiped yet.

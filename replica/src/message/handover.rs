@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
 use crate::id::{Dot, NodeId};
 use crate::message::Ticket;
 use crate::operation::Answer;
+use crate::vector_clock::Context;
 
 /// A message about a change of coordinator, or about the requests that are in flight during one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
-//! The answer in a search for lost events (`partition/release.rs`).
+//! The answer in a search for lost events (`partition/causal_order/lost_events.rs`).
 
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
 use crate::message::Change;
+use crate::vector_clock::Context;
 
 /// A member's answer to a [`Message::Survey`](crate::Message::Survey).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
 use crate::message::Ticket;
+use crate::vector_clock::Context;
 
 /// A message between a coordinator and an owner about a [term](crate::Procedures::needs_term).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

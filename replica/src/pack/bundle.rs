@@ -20,7 +20,6 @@
 mod compact;
 pub(crate) mod summary;
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
 use crate::message::{Bundle, Delivery, KeyState, Message, NO_DIGEST, Ticket};
@@ -29,6 +28,7 @@ use crate::pack::delta::{DeltaPacker, DeltaReader};
 use crate::pack::{ActorTable, Packer, Totals, Unpacker, damaged};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::residual::Residual;
+use crate::vector_clock::Context;
 
 const HEADER_BYTES: usize = 15;
 

@@ -10,13 +10,13 @@
 
 use crdt::{Content, Tallies, Tally};
 
-use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::error::StoreError;
 use crate::id::{Dot, Entry, Seen};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef};
 use crate::pack::plain::{Payload, Single};
 use crate::pack::{ActorTable, Packer, Unpacker, damaged};
+use crate::vector_clock::{Context, MAX_RUN_EVENTS};
 
 const PARTITION: u8 = 0;
 const KEY: u8 = 1;

@@ -284,11 +284,11 @@ impl<'de> Deserialize<'de> for StreamedRange {
 
 #[cfg(test)]
 mod tests {
-    use crate::context::Context;
     use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId};
     use crate::message::{Cursor, KeyState, MissingKeys, StreamedRange};
     use crate::model::place::{CellId, Place};
     use crate::record::CellState;
+    use crate::vector_clock::Context;
     use crdt::{Content, Hlc};
     use quickcheck::quickcheck;
 

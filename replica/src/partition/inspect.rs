@@ -18,10 +18,10 @@ use crate::model::place::{CellId, CellKind, Counts};
 use crate::operation::{CELL_BYTES, Failure, Found, Read, index_range};
 use crate::pack::{ActorTable, key, plain};
 use crate::partition::Partition;
-use crate::partition::expiry::{Expired, Ttls, hide_expired, hide_field};
-use crate::partition::meter::MemoryMeter;
-use crate::partition::open::{Digest, OpenKey};
-use crate::partition::walk::{Start, walk_records};
+use crate::partition::expiry::hide::{Expired, Ttls, hide_expired, hide_field};
+use crate::partition::records::meter::MemoryMeter;
+use crate::partition::records::open::{Digest, OpenKey};
+use crate::partition::records::walk::{Start, walk_records};
 use crate::record::{self, CellState, KeyRecord};
 use crate::store::Txn;
 

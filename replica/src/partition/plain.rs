@@ -20,9 +20,9 @@ use crate::operation::Found;
 use crate::pack::key;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
-use crate::partition::expiry::Ttls;
-use crate::partition::open::size_of;
-use crate::partition::removed::fingerprint;
+use crate::partition::expiry::hide::Ttls;
+use crate::partition::records::open::size_of;
+use crate::partition::slot_moves::removed_entries::fingerprint;
 use crate::record;
 use crate::store::{Hint, Txn};
 

@@ -4,19 +4,19 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::context::Context;
 use crate::id::{Incarnation, NodeId};
 use crate::message::claims::Roster;
-use crate::partition::conflict_index::ConflictIndex;
-use crate::partition::expiry::ExpiryCache;
-use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
-use crate::partition::field_index::DueFields;
-use crate::partition::fold::Counters;
-use crate::partition::lost::LostDots;
-use crate::partition::page_size::LastPage;
-use crate::partition::rank_index::RankIndexes;
-use crate::partition::waiting::InboundStream;
-use crate::partition::watches::Watches;
+use crate::partition::anti_entropy::page_size::LastPage;
+use crate::partition::causal_order::waiting::InboundStream;
+use crate::partition::compaction::counters::Counters;
+use crate::partition::compaction::residuals::LostDots;
+use crate::partition::expiry::field_index::DueFields;
+use crate::partition::expiry::hide::ExpiryCache;
+use crate::partition::expiry::key_index::{ExpiredKeys, TtlTotals};
+use crate::partition::indexes::conflicts::ConflictIndex;
+use crate::partition::indexes::ranks::RankIndexes;
+use crate::partition::indexes::watches::Watches;
+use crate::vector_clock::Context;
 
 /// The last report from another replica.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::pack::key;
-use crate::partition::replay::load_actors;
+use crate::partition::records::replay::load_actors;
 use crate::record::{self, Meta};
 use crate::sim::partition;
 use crate::wal::{Change, Changes};

@@ -3,7 +3,7 @@
 //! Three replicas of a partition with a few cells. What is written replaces what its author sees in the cell; a removal
 //! of everything, what its author has seen anywhere. Replicas hear of it by the event itself, by asking another for all
 //! they lack, and when a reader has one cell of theirs joined with another's, ahead of the clock. The rules are those of
-//! `replica/src/partition/merge.rs` and `sync.rs`. Invariant: no two values are live at one place of which one
+//! `replica/src/partition/causal_order/merge.rs` and `sync.rs`. Invariant: no two values are live at one place of which one
 //! had seen the other. And from everywhere there is a way to where all replicas have exactly what no event had seen
 //! that they know.
 //!

@@ -2,7 +2,7 @@
 //!
 //! Two replicas of a partition and a node that stands in. The first replica has written in its first run, and starts
 //! again at some time; what it wrote is under way to the others for as long as it likes. The rules are those of
-//! `replica/src/partition/retire.rs` and `stability.rs`. Invariant: a replica that has sealed a run has every event of it
+//! `replica/src/partition/compaction/incarnations.rs` and `stability.rs`. Invariant: a replica that has sealed a run has every event of it
 //! that any node has, and is sent no more. From every state, both replicas can reach one in which they have
 //! filled the run, with equal contents.
 //!

@@ -5,7 +5,7 @@
 //! what it lacks, a cell at a time; a node may lose the tail that was not flushed, and goes on as another actor; one
 //! disk may be lost. A stand-in retires when every owner has said that it has, on disk, all that the stand-in has.
 //! Invariants: what was acknowledged is not lost, what was removed does not come back, a clock claims only what was
-//! incorporated. (`replica/src/partition/merge.rs`, `sync.rs`,
+//! incorporated. (`replica/src/partition/causal_order/merge.rs`, `sync.rs`,
 //! `Core::settle_ownership`.)
 //!
 //! Left out: who is thought to answer (anybody may stand in, whenever), what a partition forgets (logs, residuals of

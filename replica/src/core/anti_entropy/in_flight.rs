@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::Context;
 use crate::core::ANSWER_TIMEOUT_MS;
 use crate::core::anti_entropy::AntiEntropyState;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Cursor;
+use crate::vector_clock::Context;
 
 /// A stream range is treated as lost after this long. Many others may be queued before it.
 const RANGE_TIMEOUT_MS: u64 = 6_000;

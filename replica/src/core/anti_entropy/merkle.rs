@@ -1,4 +1,4 @@
-//! Verification: compares the checksums of replicas with equal clocks. The coordinator asks the
+//! Compares the [Merkle trees](crate::merkle_tree) of replicas with equal clocks. The coordinator asks the
 //! other owners, and descends the [`HashTree`](crate::HashTree) where they differ. Each question follows its deltas, so the
 //! receiver has the same clock even under steady writes. Keys that are written before the answer arrives are left out.
 //!
@@ -10,16 +10,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::anti_entropy::AntiEntropy;
 use crate::core::local::turn_state::TurnState;
 use crate::error::StoreError;
-use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PartitionId};
+use crate::merkle_tree::{FANOUT, HashTree};
 use crate::message::{Compared, Comparison, KeyState, Message};
 use crate::operation::ByteString;
 use crate::partition::{NO_TICKET, Partition};
+use crate::vector_clock::Context;
 
 /// The number of times that a difference must be seen before it is repaired.
 const MISMATCHES_TO_REPAIR: u32 = 3;

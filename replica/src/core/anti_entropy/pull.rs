@@ -1,6 +1,5 @@
 //! Transfers the events that a replica lacks. The receiver asks for each page, so it sets the pace.
 
-use crate::context::Context;
 use crate::core::anti_entropy::AntiEntropy;
 use crate::core::anti_entropy::in_flight::RepairRequest;
 use crate::core::local::turn_state::TurnState;
@@ -9,6 +8,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, MissingKeys, Page, SurveyAnswer, Ticket};
 use crate::partition::{Backlog, Partition, Receiver};
+use crate::vector_clock::Context;
 
 /// A stream without progress for this long is restarted, possibly from another source.
 const STREAM_STALL_MS: u64 = 600_000;

@@ -1,10 +1,10 @@
 //! Fetches the events that a request waits for: those of its session, its read quorum or its term.
 
-use crate::context::Context;
 use crate::core::TICK_MS;
 use crate::core::coordinate::Coordinator;
 use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
+use crate::vector_clock::Context;
 
 /// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
 const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;

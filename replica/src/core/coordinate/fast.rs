@@ -16,7 +16,6 @@ mod promote;
 mod queue;
 mod write;
 
-use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::{Coordinator, CoordinatorState, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::{MemberIndex, Owners};
@@ -28,6 +27,7 @@ use crate::operation::{Operation, Request};
 use crate::pack::bundle::Reply;
 use crate::partition::{Applied, Partition};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
+use crate::vector_clock::MAX_RUN_EVENTS;
 
 pub(super) use queue::Queue;
 

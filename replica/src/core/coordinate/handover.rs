@@ -15,8 +15,7 @@ mod leave;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::pings::SILENT_MS;
-use crate::context::Context;
+use crate::cluster::pings::SILENT_AFTER_MS;
 use crate::core::coordinate::{Coordinator, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, TICK_MS};
@@ -25,6 +24,7 @@ use crate::layout::View;
 use crate::message::handover::Handover;
 use crate::message::{HandoverMessage, Message, Ticket};
 use crate::quorum::{Locality, Nodes, Part, Route};
+use crate::vector_clock::Context;
 
 /// The time after which a claim counts as lost, and is sent again.
 const ASK_AGAIN_MS: u64 = 2 * TICK_MS;
@@ -335,7 +335,10 @@ impl Coordinator<'_> {
         }
         // An owner that hears nothing repeats its claim, which must not renew the lease.
         if self.state.handovers.leases.get(&(route, to)).is_none_or(|lease| lease.ticket != ticket) {
-            self.state.handovers.leases.insert((route, to), Lease { ticket, until_ms: turn.now.mono_ms + SILENT_MS });
+            self.state
+                .handovers
+                .leases
+                .insert((route, to), Lease { ticket, until_ms: turn.now.mono_ms + SILENT_AFTER_MS });
         }
         // The deltas go first, so that the claimant need not pull.
         self.replication.bundles.send_before(route.partition, turn.out);

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::context::Context;
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest};
@@ -20,6 +19,7 @@ use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::Route;
+use crate::vector_clock::Context;
 
 /// The shortest delay before a read hedges.
 const MIN_DELAY_US: u64 = 2_000;

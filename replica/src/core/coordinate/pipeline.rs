@@ -21,7 +21,7 @@ use crate::digest::hash_of;
 use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Operation, Request, Write};
-use crate::partition::procedure::Procedures;
+use crate::partition::calls::procedure::Procedures;
 use crate::quorum::Locality;
 
 /// After reads with results of this size, an event ends, so that the shell can deliver or drop them.

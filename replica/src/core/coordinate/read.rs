@@ -12,16 +12,16 @@ mod write_back;
 
 use std::sync::Arc;
 
-use crate::context::Context;
 use crate::core::coordinate::{Caller, Coordinator, Origin, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Brief, RequestId, Reservation};
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, CELL_BYTES, Exposure, Failure, Found, Operation, Read, Request};
-use crate::partition::procedure::Procedures;
+use crate::partition::calls::procedure::Procedures;
 use crate::partition::{Partition, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Nodes, Receipt};
 use crate::store::Txn;
+use crate::vector_clock::Context;
 
 pub(super) use barrier::{Barrier, CoordinatorClock, Passage};
 pub(super) use confirmation::Confirmations;

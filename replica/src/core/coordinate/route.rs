@@ -6,7 +6,6 @@
 mod changes;
 mod forward;
 
-use crate::context::Context;
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::{Caller, Coordinator, Origin};
 use crate::core::local::turn_state::TurnState;
@@ -17,6 +16,7 @@ use crate::layout::detours::Detour;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, Route};
+use crate::vector_clock::Context;
 
 pub(super) use changes::OldRoute;
 pub(super) use forward::Hop;

@@ -3,7 +3,6 @@
 //! The coordinator sends such an answer at once, and the forwarding node holds it until any owner has those writes on disk.
 //! So the answer survives a coordinator whose disk hangs, or that fails after it has executed the connection's next write.
 
-use crate::context::Context;
 use crate::core::TICK_MS;
 use crate::core::coordinate::handover::send;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
@@ -16,6 +15,7 @@ use crate::message::Ticket;
 use crate::message::handover::Handover;
 use crate::operation::Answer;
 use crate::store::BatchSeq;
+use crate::vector_clock::Context;
 
 #[derive(Debug)]
 pub(super) struct UnflushedAnswer {

@@ -13,7 +13,6 @@ mod acks;
 
 use std::sync::Arc;
 
-use crate::context::MAX_RUN_EVENTS;
 use crate::core::Action;
 use crate::core::coordinate::{Awaited, Coordinator, Origin, PendingRequest, Task};
 use crate::core::local::durability::WaitFor;
@@ -25,6 +24,7 @@ use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{WriteEnv, WriteOp};
 use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumKind, Receipt};
 use crate::residual::Residual;
+use crate::vector_clock::MAX_RUN_EVENTS;
 
 /// From this size on, the coordinator counts a write's acknowledgements itself, since its delta is a large message.
 pub(super) const LARGE_DELTA_BYTES: u64 = 32 * 1024;

@@ -1,6 +1,6 @@
 //! Hinted handoff: a *stand-in* keeps the writes of an unreachable owner, and hands them over when that one returns.
 //!
-//! 1. A [sloppy quorum](crate::layout) names one stand-in for each unreachable owner, and the coordinator sends it every delta.
+//! 1. A sloppy quorum (`layout/sloppy_quorum.rs`) names one stand-in for each unreachable owner, and the coordinator sends it every delta.
 //! 2. The stand-in applies them to a copy of the partition, as far as it has [room](Ownership::free_hint_bytes).
 //! 3. Since it holds a partition that it does not own, it sends its clock to the owners in each round of anti-entropy. They pull
 //!    what they lack.

@@ -2,7 +2,6 @@
 //!
 //! Each `take_` function returns whether it has handled its item. If not, the ordinary message does the work.
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::coordinate::{Caller, Origin};
 use crate::core::local::turn_state::TurnState;
@@ -16,6 +15,7 @@ use crate::pack::ActorTable;
 use crate::pack::bundle::{Delta, Item, Items, Kind, Recipient, Reply};
 use crate::partition::Partition;
 use crate::quorum::AckLevel;
+use crate::vector_clock::Context;
 
 /// Tells whether a forwarded request on this stored key may be executed at once. The flag is set for a write.
 pub(in crate::core) type Admits<'a> = dyn FnMut(PartitionId, &[u8], bool) -> bool + 'a;

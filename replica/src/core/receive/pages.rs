@@ -1,11 +1,11 @@
 //! Receives the pages of a transfer, and ends what has waited for it.
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::local::turn_state::TurnState;
 use crate::core::receive::Receiver;
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Page};
+use crate::vector_clock::Context;
 
 impl Receiver<'_> {
     /// Ends what has waited for a copy to catch up, here or on other nodes: an absence, a bootstrap or a handoff.

@@ -26,7 +26,7 @@ pub(super) struct DeferredPatch {
 impl ReceiverState {
     /// Returns the dots of the deltas that wait.
     #[cfg(feature = "world")]
-    pub(in crate::core) fn deferred_dots(&self) -> crate::context::Context {
+    pub(in crate::core) fn deferred_dots(&self) -> crate::vector_clock::Context {
         let deltas = self.deferred_patches.values().flatten();
         deltas.flat_map(|delta| &delta.changes).map(|change| change.dot).collect()
     }

@@ -1,6 +1,5 @@
-//! Sends and answers the messages of a search for lost events (`partition/release.rs`).
+//! Sends and answers the messages of a search for lost events (`partition/causal_order/lost_events.rs`).
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::local::turn_state::TurnState;
 use crate::core::receive::Receiver;
@@ -8,6 +7,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Change, Message, SurveyAnswer, Ticket};
 use crate::partition::Partition;
+use crate::vector_clock::Context;
 
 impl Receiver<'_> {
     /// Asks all members for the events that this replica needs and no peer has reported.

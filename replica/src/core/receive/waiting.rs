@@ -1,4 +1,4 @@
-//! Drives the pieces that wait for their needs (`partition/waiting.rs`): holds deltas, acknowledges them, pulls what they
+//! Drives the pieces that wait for their needs (`partition/causal_order/waiting.rs`): holds deltas, acknowledges them, pulls what they
 //! need, and applies steps a slice at a time, so that other partitions are served meanwhile.
 //!
 //! A held delta starts a pull only at a later tick, because a large delta or another zone's is often just late. If an
@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::local::Local;
 use crate::core::local::turn_state::TurnState;
@@ -18,6 +17,7 @@ use crate::id::{Dot, NodeId, PartitionId};
 use crate::message::Change;
 use crate::partition::{Merged, Partition, Piece};
 use crate::store::{BatchSeq, Txn};
+use crate::vector_clock::Context;
 
 /// A held delta starts a pull after this time. Until then, what it needs is usually on its way.
 const PULL_AFTER_MS: u64 = 50;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::local::Local;
 use crate::core::local::turn_state::TurnState;
@@ -13,6 +12,7 @@ use crate::layout::View;
 use crate::message::{Change, Delivery, Message};
 use crate::quorum::Route;
 use crate::residual::Residual;
+use crate::vector_clock::Context;
 
 /// The writes that this node holds and that no replica in another zone has confirmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::CALL_BYTES_PER_RECORD;
 use crate::core::local::checkpoint::take_edits;
 use crate::core::local::durability::WaitFor;
@@ -18,10 +17,11 @@ use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Core, Declined, Executed, Now, RequestId};
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Written};
-use crate::partition::procedure::Procedures;
+use crate::partition::calls::procedure::Procedures;
 use crate::partition::{CallSpan, Keys, Locate, Partitions, PendingWrite, SpanOutcome, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::store::{Batch, Edits, Store, Table, Txn};
+use crate::vector_clock::MAX_RUN_EVENTS;
 
 /// A [call](Procedures::call) that may use the keys of any partition.
 #[derive(Clone)]

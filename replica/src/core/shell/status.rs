@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::Context;
 use crate::core::{Contents, Core, HedgeCount, HintStats, SoleWrites, Usage, ZoneLag};
 use crate::error::StoreError;
 use crate::id::PartitionId;
@@ -10,11 +9,12 @@ use crate::model::namespace::Namespace;
 use crate::operation::KeyCount;
 use crate::partition::Partition;
 use crate::store::{Store, Txn};
+use crate::vector_clock::Context;
 
 impl Core {
     /// Returns the dots of the deltas that wait.
     #[cfg(feature = "world")]
-    pub(crate) fn deferred_dots(&self) -> crate::context::Context {
+    pub(crate) fn deferred_dots(&self) -> crate::vector_clock::Context {
         self.receiver.deferred_dots()
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::Caller;
 use crate::core::local::durability::WaitFor;
 use crate::core::local::turn_state::TurnState;
@@ -13,6 +12,7 @@ use crate::operation::{Exposure, Failure, Request, RequestId};
 use crate::pack::bundle::Items;
 use crate::partition::{Keys, Partition, PendingWrite};
 use crate::store::{BatchSeq, Store, Txn};
+use crate::vector_clock::MAX_RUN_EVENTS;
 
 /// A turn in progress. It ends when it is dropped: its batch is complete then, and its actions may be performed.
 pub struct Turn<'t> {

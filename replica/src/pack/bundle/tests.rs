@@ -1,7 +1,6 @@
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
 use quickcheck::quickcheck;
 
-use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId, Seen};
 use crate::message::{Bundle, Change, Delivery, Message, Ticket};
 use crate::model::place::{CellId, CellKind, Place};
@@ -11,6 +10,7 @@ use crate::pack::delta::DeltaPacker;
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::record;
 use crate::residual::Residual;
+use crate::vector_clock::{Context, MAX_RUN_EVENTS};
 
 fn dot(node: u128, counter: u64) -> Dot {
     Dot::new(Actor { node: NodeId(uuid::Uuid::from_u128(node)), incarnation: Incarnation(7) }, counter)

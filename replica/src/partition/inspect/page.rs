@@ -10,8 +10,8 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, Read};
 use crate::pack::key;
 use crate::partition::Partition;
-use crate::partition::meter::MemoryMeter;
-use crate::partition::walk::Start;
+use crate::partition::records::meter::MemoryMeter;
+use crate::partition::records::walk::Start;
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 

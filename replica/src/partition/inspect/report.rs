@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::model::place::CellId;
 use crate::operation::OwnerReport;
@@ -11,6 +10,7 @@ use crate::pack::key;
 use crate::partition::Partition;
 use crate::record::{CellState, DotTable};
 use crate::store::Txn;
+use crate::vector_clock::Context;
 
 /// The most cells that an explain report lists.
 const MAX_EXPLAINED_CELLS: usize = 64;

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use crdt::reading;
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::message::KeyState;
 use crate::model::place::{self, CellId};
 use crate::operation::{Failure, Found, Read};
 use crate::partition::Partition;
 use crate::partition::inspect::{found, found_in, shows_value, with_ttl_cell};
-use crate::partition::open::OpenKey;
+use crate::partition::records::open::OpenKey;
 use crate::record::CellState;
 use crate::residual::Residual;
 use crate::store::Txn;
+use crate::vector_clock::Context;
 
 /// Copies of a larger key are compared by their clocks, if a read needs only a part of it.
 const MAX_COMPARED_CELLS: u64 = 4;

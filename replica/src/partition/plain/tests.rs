@@ -3,7 +3,6 @@ use std::ops::ControlFlow;
 
 use crdt::{Content, Hlc, reading};
 
-use crate::context::Context;
 use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
 use crate::message::{Change, Ticket};
 use crate::model::place::{CellId, CellKind, Place};
@@ -11,6 +10,7 @@ use crate::operation::{ByteString, Failure, Read, Write};
 use crate::pack::bundle::{BundlePacker, Recipient};
 use crate::partition::{Applied, Keys, Limits, Partition, PendingWrite, Start, WriteEnv};
 use crate::store::{MemoryStore, Table, Txn};
+use crate::vector_clock::Context;
 use crate::wal::Changes;
 use crate::{Replay, record};
 

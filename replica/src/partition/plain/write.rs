@@ -21,13 +21,13 @@ use crate::pack::delta::PlainChange;
 use crate::pack::key::only_value;
 use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
-use crate::partition::cells::KeyChange;
-use crate::partition::large_value::LargeValue;
-use crate::partition::open::{Growth, count_if_large, size_of};
-use crate::partition::pending::PendingWrite;
+use crate::partition::indexes::ranks::SortKey;
 use crate::partition::plain::{PlainKey, Stored};
-use crate::partition::rank_index::SortKey;
-use crate::partition::removed::Identity;
+use crate::partition::records::cells::KeyChange;
+use crate::partition::records::large_value::LargeValue;
+use crate::partition::records::open::{Growth, count_if_large, size_of};
+use crate::partition::slot_moves::removed_entries::Identity;
+use crate::partition::write::pending::PendingWrite;
 use crate::store::Txn;
 
 /// The result of a write, without its events.

@@ -40,14 +40,14 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a trim does not tell of its survivors",
-        file: "replica/src/partition/trim.rs",
+        file: "replica/src/partition/write/trim.rs",
         guard: "self.add_unseen_event(txn, open, pending);",
         replacement: "if false { self.add_unseen_event(txn, open, pending) }",
         args: NODES,
     },
     Mutant {
         name: "a trim resets no counter",
-        file: "replica/src/partition/trim.rs",
+        file: "replica/src/partition/write/trim.rs",
         guard: "id.kind == kind && !survivors.cells.contains_key(id)",
         replacement: "id.kind == kind && false",
         args: NODES,

@@ -35,7 +35,7 @@ const BUNDLE: Mutant = Mutant {
 };
 const LOG: Mutant = Mutant {
     name: "route: the replay of the log skips removals",
-    file: "replica/src/partition/replay.rs",
+    file: "replica/src/partition/records/replay.rs",
     guard: "change.key != record::keys(id)",
     replacement: "false",
     args: GUARANTEES,

@@ -35,7 +35,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "an expiry is not remembered",
-        file: "replica/src/partition/ttl.rs",
+        file: "replica/src/partition/expiry/key_ttl.rs",
         guard: "if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() && pending.env.term.is_none() {",
         replacement: "if false {",
         args: GUARANTEES,
@@ -56,7 +56,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "expired keys are counted",
-        file: "replica/src/partition/expiry_index.rs",
+        file: "replica/src/partition/expiry/key_index.rs",
         guard: "u64::from(cache.key_hashes.insert(hash_of(&key)));",
         replacement: "0;",
         args: GUARANTEES,
@@ -77,7 +77,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "APPEND replaces every sibling",
-        file: "replica/src/partition/write.rs",
+        file: "replica/src/partition/write/execute.rs",
         guard: "joins || is_replaced(it)",
         replacement: "joins || is_replaced(it) || true",
         args: GUARANTEES,

@@ -28,7 +28,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "term: a renewal writes no value",
-        file: "replica/src/partition/write.rs",
+        file: "replica/src/partition/write/execute.rs",
         guard: "if pending.env.term.is_some() {",
         replacement: "if false {",
         args: TERMS,

@@ -1,6 +1,5 @@
 //! Receives the other nodes' answers to a read: merges those that differ, and decides which count towards the quorum.
 
-use crate::context::Context;
 use crate::core::coordinate::read::MergedRead;
 use crate::core::coordinate::{Awaited, Caller, Coordinator};
 use crate::core::local::turn_state::TurnState;
@@ -9,6 +8,7 @@ use crate::message::{KeyState, Ticket};
 use crate::partition::KeyView;
 use crate::quorum::{AckLevel, Part};
 use crate::store::Txn;
+use crate::vector_clock::Context;
 
 impl Coordinator<'_> {
     /// Handles a node's answer to a read. It has no `state` if that node's digest is the same as this node's.

@@ -8,7 +8,6 @@
 
 use smallvec::SmallVec;
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::read::is_of_one_key;
@@ -21,6 +20,7 @@ use crate::message::{Message, Ticket};
 use crate::operation::{Failure, Operation, Read};
 use crate::pack::bundle::ClockReport;
 use crate::quorum::{Locality, Nodes, Part};
+use crate::vector_clock::Context;
 
 /// The longest wait for a pull, before a read tries another way. It also waits for at most half of its timeout.
 const MAX_PULL_WAIT_MS: u64 = 1_000;

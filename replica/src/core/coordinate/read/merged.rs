@@ -5,7 +5,6 @@
 
 use crdt::rules::number;
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::coordinate::read::WriteBack;
 use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
@@ -19,6 +18,7 @@ use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Requ
 use crate::partition::{KeyView, Partition};
 use crate::quorum::{AckLevel, Nodes, Part, Receipt};
 use crate::store::{MemoryStore, Table, Txn};
+use crate::vector_clock::Context;
 
 /// A read that waits for the states of other nodes.
 #[derive(Debug)]

@@ -1,6 +1,5 @@
 //! Write-back reads, which are answered only once a quorum has their result. No later read then shows less.
 
-use crate::context::Context;
 use crate::core::Action;
 use crate::core::coordinate::read::{ReadQuorum, is_of_one_key};
 use crate::core::coordinate::{Coordinator, Origin, Task};
@@ -11,6 +10,7 @@ use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Found, Operation, Request};
 use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumState, Receipt, Route};
 use crate::store::Txn;
+use crate::vector_clock::Context;
 
 /// A read that has been executed.
 #[derive(Debug)]

@@ -1,5 +1,5 @@
 //! Keeps the earlier attempts of requests, and cancels those that their senders have given up on.
-//! `partition/cancellation.rs` explains why a cancelled attempt does no harm.
+//! `partition/write/cancellation.rs` explains why a cancelled attempt does no harm.
 
 use std::collections::BTreeMap;
 

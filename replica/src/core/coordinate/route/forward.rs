@@ -1,6 +1,5 @@
 //! Forwarding: sends a request to the node that routing has chosen, and relays the answer.
 
-use crate::context::Context;
 use crate::core::coordinate::route::{slack_ms, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest, Task};
 use crate::core::local::turn_state::TurnState;
@@ -9,6 +8,7 @@ use crate::id::NodeId;
 use crate::message::{History, Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::QuorumCounts;
+use crate::vector_clock::Context;
 
 /// The way by which a request reaches its coordinator.
 #[derive(Clone, Copy)]

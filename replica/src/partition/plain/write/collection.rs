@@ -5,10 +5,10 @@ use crate::id::Dot;
 use crate::model::place::CellKind;
 use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
-use crate::partition::open::size_of;
+use crate::partition::indexes::ranks::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::plain::Stored;
 use crate::partition::plain::write::{Applied, OldCell, PlainWrite};
-use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
+use crate::partition::records::open::size_of;
 
 /// Returns the position of a cell in its rank index, unless it is a score that is a sum.
 #[inline]

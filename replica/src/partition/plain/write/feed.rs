@@ -4,7 +4,7 @@ use crate::error::StoreError;
 use crate::model::place::CellKind;
 use crate::pack::delta::PlainChange;
 use crate::pack::plain::{Payload, Single};
-use crate::partition::feed_index::index_entry;
+use crate::partition::indexes::feeds::index_entry;
 use crate::partition::plain::write::{OldCell, PlainWrite};
 
 impl PlainWrite<'_, '_> {

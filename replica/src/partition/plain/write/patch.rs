@@ -5,7 +5,7 @@ use crate::model::patch::Patch;
 use crate::model::place::CellKind;
 use crate::pack::delta::PlainChange;
 use crate::pack::plain::{Payload, Single};
-use crate::partition::large_value::LargeValue;
+use crate::partition::records::large_value::LargeValue;
 
 impl PlainWrite<'_, '_> {
     /// Applies a patch, and leaves it empty. With `None` the caller still has it for the general code.

@@ -3,7 +3,6 @@
 //! Each digest includes the number of its partition. So two nodes that disagree on coordinators, or that divide the partitions
 //! among their cores differently, have different sums.
 
-use crate::context::{MAX_RUN_EVENTS, seal_index};
 use crate::core::coordinate::Coordinator;
 use crate::core::coordinate::read::confirmation::MAX_MEMBERS;
 use crate::core::replicate::bundles::MemberIndex;
@@ -11,6 +10,7 @@ use crate::digest::mix;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::pack::bundle::summary::{Followed, SummaryReport};
 use crate::partition::{Partition, Watcher};
+use crate::vector_clock::{MAX_RUN_EVENTS, seal_index};
 
 /// The state of one or more partitions with the same coordinator. All fields are sums, which wrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,8 @@
+//! The application's [procedures](procedure), which read and write the [`keys`] of a partition on its coordinator.
+
+pub(super) mod execute;
+pub(super) mod keys;
+mod map;
+pub(crate) mod procedure;
+pub(super) mod reach;
+pub(crate) mod reduced;
