@@ -170,18 +170,64 @@ enum Awaited {
         reports: BTreeMap<NodeId, OwnerReport>,
         expected_reports: usize,
     },
-    /// A forwarded request. Reads and retryable writes are kept, to be sent to another node if this one fails.
     Forwarded {
         to: NodeId,
-        read: Option<Box<Request>>,
-        write: Option<Box<Request>>,
-        /// A write that may be retried only once the node's process is known to have exited.
-        retry_on_exit: Option<Box<Request>>,
+        kept: Kept,
         /// The time until which an answer is awaited after the node became unreachable (`route/changes.rs`), even if it is
         /// reachable again by then.
         grace_until_ms: Option<u64>,
         unflushed: Option<Box<UnflushedAnswer>>,
     },
+}
+
+/// The copy of a forwarded request that is kept for a retry, in case its node fails.
+#[derive(Debug)]
+enum Kept {
+    /// Any request that writes nothing.
+    Read(Box<Request>),
+    RetryableWrite(Box<Request>),
+    /// A write that becomes retryable once the node's process is known to have exited.
+    WriteUntilExit(Box<Request>),
+    /// The request is a write that must not be sent again.
+    Nothing,
+}
+
+impl Kept {
+    fn is_read(&self) -> bool {
+        matches!(self, Self::Read(_))
+    }
+
+    fn is_retryable(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::RetryableWrite(_))
+    }
+
+    /// Takes the request if it is retryable.
+    fn take_retryable(&mut self) -> Option<Box<Request>> {
+        match std::mem::replace(self, Self::Nothing) {
+            Self::Read(request) | Self::RetryableWrite(request) => Some(request),
+            other => {
+                *self = other;
+                None
+            }
+        }
+    }
+
+    fn note_exit(&mut self) {
+        *self = match std::mem::replace(self, Self::Nothing) {
+            Self::WriteUntilExit(request) => Self::RetryableWrite(request),
+            other => other,
+        };
+    }
+}
+
+impl Awaited {
+    /// Returns the node that has the request, if it is a forwarded write.
+    fn forwarded_write_to(&self) -> Option<NodeId> {
+        match self {
+            Self::Forwarded { to, kept, .. } if !kept.is_read() => Some(*to),
+            _ => None,
+        }
+    }
 }
 
 /// A request being coordinated: its origin, partition, quorum and options.

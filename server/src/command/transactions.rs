@@ -281,18 +281,19 @@ fn send(
     let is_multi_slot = !are_together || !need.is_empty();
     let is_cross_slot_call = node.spans_slots() && (is_multi_slot || has_script);
     // `WATCH` guards only its own slot, which rules out a split.
-    let can_split = is_multi_slot && !is_cross_slot_call && watched.is_empty() && !has_move;
-    let policy = node.config.cross_slot.get();
+    let is_splittable = watched.is_empty() && !has_move;
+    let spans_coordinators = is_multi_slot && !is_cross_slot_call;
     let mut fallback = None;
-    if can_split && policy == REFUSE && !has_script {
-        return Reply::cross_slot().into();
-    } else if can_split && policy != REFUSE {
-        let spread = &need | &node.need_of(&names);
-        // A script may use any key, so its transaction tries to gather under either policy.
-        if (policy == GATHER || has_script) && may_gather(&spread, session, node) {
-            fallback = Some(split_later(commands.clone(), spread, session));
-        } else if let Some(step) = split(&commands, &spread, session, node) {
-            return step;
+    if spans_coordinators && is_splittable {
+        match plan_across_slots(&need, &names, has_script, session, node) {
+            AcrossSlots::Refuse => return Reply::cross_slot().into(),
+            AcrossSlots::Gather => {}
+            AcrossSlots::GatherOrSplit(spread) => fallback = Some(split_later(commands.clone(), spread, session)),
+            AcrossSlots::Split(spread) => {
+                if let Some(step) = split(&commands, &spread, session, node) {
+                    return step;
+                }
+            }
         }
     }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
@@ -303,31 +304,28 @@ fn send(
     };
     if node.records_needs() {
         let lasting = used_keys_if_spread(&commands, resolved, session.database, node);
-        // Any other works slot by slot. One that only reads is not worth keeping its keys on one core.
-        let cannot_split = lasting.has_move || has_script || !watched.is_empty() || policy == REFUSE;
-        if cannot_split {
-            for set in lasting.need {
-                node.note_need(&session.user, set);
-            }
-        }
-        if cannot_split || (policy == GATHER && resolved.iter().any(|command| command.has(Flags::WRITE))) {
+        let is_guarded = has_script || !watched.is_empty();
+        if must_stay_together(lasting, is_guarded, resolved, session, node) {
             node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
         } else if !are_together {
             node.note_cross_slot(&keys);
         }
     }
+
     let work =
         |keys: &mut Keys<'_, '_>| transact((&watched, &commands), resolved, session.restricted_user(), keys, node);
     let has_one_database = names.iter().all(|name| Namespace::split(name).0 == session.database);
     let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
     let may_restart = has_script && node.slots.is_moving();
-    if (has_one_database || is_cross_slot_call || node.slots.are_one())
+    let reaches_all_keys = has_one_database || is_cross_slot_call || node.slots.are_one();
+    if reaches_all_keys
         && !may_restart
         && let Some(reply) = direct::call(in_place, session, node, work)
     {
         return reply.into();
     }
-    if is_multi_slot || may_restart || (has_script && !node.slots.are_one()) {
+    let may_find_other_slots = has_script && !node.slots.are_one();
+    if is_multi_slot || may_restart || may_find_other_slots {
         let user = Arc::clone(&session.user);
         let encode = Box::new(move |watched: &Digests| {
             Call::Transaction { watched: watched.clone(), commands: commands.clone() }.on_behalf_of(&user).encode()
@@ -338,6 +336,53 @@ fn send(
     // Without keys, any coordinator will do.
     let first = names.first().map_or(&[][..], Vec::as_slice);
     call_on_stored(|| names.clone(), first, call.to_write(), &RequestOptions::of(session), node)
+}
+
+/// The way in which a transaction runs whose keys have several coordinators, and that could run slot by slot.
+enum AcrossSlots {
+    Refuse,
+    /// Its keys are gathered in one slot, or it fails.
+    Gather,
+    /// It is split if these keys cannot be gathered.
+    GatherOrSplit(Need),
+    /// It is split, unless one of its commands needs all its keys in one slot.
+    Split(Need),
+}
+
+/// Applies the setting `cross-slot`. A script may use any key, so its transaction tries to gather under every policy.
+fn plan_across_slots(need: &Need, names: &[Vec<u8>], has_script: bool, session: &Session, node: &Node) -> AcrossSlots {
+    let policy = node.config.cross_slot.get();
+    if policy == REFUSE {
+        return if has_script { AcrossSlots::Gather } else { AcrossSlots::Refuse };
+    }
+    let spread = need | &node.need_of(names);
+    let wants_gather = policy == GATHER || has_script;
+    if wants_gather && may_gather(&spread, session, node) {
+        AcrossSlots::GatherOrSplit(spread)
+    } else {
+        AcrossSlots::Split(spread)
+    }
+}
+
+/// Returns whether the named keys of a transaction must stay in one slot when the cluster grows, and notes the unnamed ones that must.
+/// `is_guarded` says that it has a script or watches keys.
+fn must_stay_together(
+    lasting: Used,
+    is_guarded: bool,
+    resolved: &[&Command],
+    session: &Session,
+    node: &Arc<Node>,
+) -> bool {
+    let policy = node.config.cross_slot.get();
+    let cannot_split = lasting.has_move || is_guarded || policy == REFUSE;
+    if cannot_split {
+        for set in lasting.need {
+            node.note_need(&session.user, set);
+        }
+        return true;
+    }
+    // Any other works slot by slot. One that only reads is not worth keeping its keys on one core.
+    policy == GATHER && resolved.iter().any(|command| command.has(Flags::WRITE))
 }
 
 /// Returns whether a gather of these keys can succeed. Otherwise each transaction would wait for its failure.

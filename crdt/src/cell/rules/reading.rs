@@ -56,24 +56,15 @@ pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
     if found.len() == cell.len() && found.len() < 2 {
         return found;
     }
-    let has = |sibling: &Sibling<'_, A>, label: Label<A>| {
-        cell.get(sibling.dot).is_some_and(|it| label.is_on(sibling.dot, it))
-    };
-    let numbers =
-        |label: Label<A>| found.iter().filter(move |it| has(it, label.clone())).filter_map(|it| parse_float(&it.value));
-    let (greatest, least) = (numbers(Label::Greatest).reduce(f64::max), numbers(Label::Least).reduce(f64::min));
-    let is_beaten = |it: &Sibling<'_, A>| {
-        (has(it, Label::Greatest) && parse_float(&it.value) < greatest)
-            || (has(it, Label::Least) && parse_float(&it.value) > least)
-    };
-    let term_of = |it: &Sibling<'_, A>| Label::term(it.dot, cell.get(it.dot)?);
-    let last_term = found.iter().filter_map(term_of).max();
-    let is_of_earlier_term = |it: &Sibling<'_, A>| term_of(it).is_some_and(|term| Some(term) < last_term);
-    found.sort_by_cached_key(|it| (is_of_earlier_term(it), is_beaten(it), Reverse((it.at, it.dot))));
-    let (blind, sighted): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| has(it, Label::Blind));
-    let (mut all, mut blind) = (Vec::with_capacity(cell.len()), blind.into_iter().peekable());
-    for (changed_at, sibling) in counted(cell, sighted) {
-        all.extend(std::iter::from_fn(|| blind.next_if(|blind| blind.at > changed_at)));
+    sort_by_rank(cell, &mut found);
+    let (blind, sighted): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| has_label(cell, it, &Label::Blind));
+
+    let mut all = Vec::with_capacity(cell.len());
+    let mut blind = blind.into_iter().peekable();
+    for (changed_at, sibling) in with_increments(cell, sighted) {
+        while let Some(later) = blind.next_if(|blind| blind.at > changed_at) {
+            all.push(later);
+        }
         all.push(sibling);
     }
     all.extend(blind);
@@ -81,17 +72,48 @@ pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
     all
 }
 
+fn has_label<A: Actor>(cell: &Cell<A>, sibling: &Sibling<'_, A>, label: &Label<A>) -> bool {
+    cell.get(sibling.dot).is_some_and(|entry| label.is_on(sibling.dot, entry))
+}
+
+/// Puts the later values first, except those that another with the same label beats.
+fn sort_by_rank<A: Actor>(cell: &Cell<A>, values: &mut [Sibling<'_, A>]) {
+    let numbers_with = |label: Label<A>| {
+        let labelled = values.iter().filter(move |it| has_label(cell, it, &label));
+        labelled.filter_map(|it| parse_float(&it.value))
+    };
+    let greatest = numbers_with(Label::Greatest).reduce(f64::max);
+    let least = numbers_with(Label::Least).reduce(f64::min);
+    let term_of = |it: &Sibling<'_, A>| Label::term(it.dot, cell.get(it.dot)?);
+    let last_term = values.iter().filter_map(term_of).max();
+
+    values.sort_by_cached_key(|it| {
+        let is_of_earlier_term = term_of(it).is_some_and(|term| Some(term) < last_term);
+        let is_below_greatest = has_label(cell, it, &Label::Greatest) && parse_float(&it.value) < greatest;
+        let is_above_least = has_label(cell, it, &Label::Least) && parse_float(&it.value) > least;
+        (is_of_earlier_term, is_below_greatest || is_above_least, Reverse((it.at, it.dot)))
+    });
+}
+
 /// Adds the cell's increments to its values, and returns each value with the time of its last change.
-fn counted<'c, A: Actor>(cell: &'c Cell<A>, values: Vec<Sibling<'c, A>>) -> Vec<(Hlc, Sibling<'c, A>)> {
+fn with_increments<'c, A: Actor>(cell: &'c Cell<A>, values: Vec<Sibling<'c, A>>) -> Vec<(Hlc, Sibling<'c, A>)> {
     let mut values: Vec<_> = values.into_iter().map(|value| (value.at, value)).collect();
     let increments = cell.iter().filter(|(dot, entry)| number::is_increment(dot, entry));
-    let Some((at, dot)) = increments.map(|(dot, entry)| (entry.at, dot)).max() else { return values };
-    let (increments, mut has_base) = (Increments::of(cell), false);
-    for (changed_at, base) in values.iter_mut().filter(|(_, it)| number::parse(&it.value).is_some()) {
-        (*changed_at, base.value, has_base) = (at.max(base.at), Cow::Owned(increments.added_to(&base.value)), true);
+    let Some((incremented_at, dot)) = increments.map(|(dot, entry)| (entry.at, dot)).max() else { return values };
+
+    let increments = Increments::of(cell);
+    let mut has_base = false;
+    for (changed_at, base) in &mut values {
+        if number::parse(&base.value).is_none() {
+            continue;
+        }
+        has_base = true;
+        *changed_at = incremented_at.max(base.at);
+        base.value = Cow::Owned(increments.added_to(&base.value));
     }
     if !has_base {
-        values.push((at, Sibling { value: Cow::Owned(increments.added_to(b"0")), dot, at }));
+        let value = Cow::Owned(increments.added_to(b"0"));
+        values.push((incremented_at, Sibling { value, dot, at: incremented_at }));
     }
     values
 }
@@ -132,7 +154,8 @@ pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
 
 /// Returns the value of a cell that has tallies, and at most one base without labels, if all are integers.
 fn whole_count<A: Actor>(cell: &Cell<A>) -> Option<i64> {
-    let (mut base, mut has_tally) = (None, false);
+    let mut base = None;
+    let mut has_tally = false;
     for (dot, entry) in cell.iter() {
         match &entry.content {
             Content::Tally(_) => has_tally = true,
@@ -142,9 +165,15 @@ fn whole_count<A: Actor>(cell: &Cell<A>) -> Option<i64> {
             _ => return None,
         }
     }
-    let sum = has_tally.then(|| tallies(cell).value()).filter(|sum| sum.is_whole())?.whole();
-    // The sum of the tallies saturates.
-    (i64::MIN < sum && sum < i64::MAX).then(|| sum.checked_add(base.unwrap_or(0)))?
+    if !has_tally {
+        return None;
+    }
+    let sum = tallies(cell).value();
+    let may_have_saturated = matches!(sum.whole(), i64::MIN | i64::MAX);
+    if !sum.is_whole() || may_have_saturated {
+        return None;
+    }
+    sum.whole().checked_add(base.unwrap_or(0))
 }
 
 /// Parses the winning value as an `f64`, including infinities and `NaN`. Returns `None` if it is missing or not a

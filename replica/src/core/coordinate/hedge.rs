@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
-use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest};
 use crate::core::local::turn_state::TurnState;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::layout::View;
@@ -283,9 +283,9 @@ impl Coordinator<'_> {
         let Some(pipeline) = self.state.pipelines.with_read(partition, ticket) else { return };
         // If a later read has been answered, a second attempt of an earlier one could show more than that.
         let may_bypass = |read: &Ticket| match self.state.pending_requests.get(read) {
-            Some(PendingRequest { origin, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) => {
-                self.may_bypass(*to, *origin, request)
-            }
+            Some(PendingRequest {
+                origin, awaited: Awaited::Forwarded { to, kept: Kept::Read(request), .. }, ..
+            }) => self.may_bypass(*to, *origin, request),
             _ => false,
         };
         if pipeline.has_later_writes() || !pipeline.reads_in_flight.iter().all(may_bypass) {
@@ -316,8 +316,9 @@ impl Coordinator<'_> {
 
     /// Gives up a forwarded read, whose answer is then ignored.
     fn take_back(&mut self, turn: &TurnState<'_>, read: Ticket) -> Option<Unstarted> {
-        let PendingRequest { origin, deadline_ms, awaited: Awaited::Forwarded { read: Some(request), .. }, .. } =
-            self.state.pending_requests.get(&read)?
+        let PendingRequest {
+            origin, deadline_ms, awaited: Awaited::Forwarded { kept: Kept::Read(request), .. }, ..
+        } = self.state.pending_requests.get(&read)?
         else {
             return None;
         };

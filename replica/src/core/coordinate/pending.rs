@@ -173,13 +173,9 @@ impl Coordinator<'_> {
         self.promote_if_late(turn);
         let mut timed_out = Vec::new();
         for (ticket, pending) in &mut self.state.pending_requests {
-            // Its coordinator is about to answer, or to be replaced.
-            if pending.deadline_ms <= turn.now.mono_ms
-                && let Awaited::Forwarded { to, read, write, .. } = &pending.awaited
-                && (read.is_some() || write.is_some())
-                && self.local.view.as_ref().is_some_and(|view| view.is_overdue(*to) || !view.alive.contains(to))
-                && std::mem::take(&mut pending.may_wait_longer)
-            {
+            let is_late = pending.deadline_ms <= turn.now.mono_ms;
+            if is_late && pending.may_wait_longer && awaits_failing_node(self.local.view.as_deref(), pending) {
+                pending.may_wait_longer = false;
                 pending.deadline_ms = pending.deadline_ms.saturating_add(self.local.settings.timeout_ms);
             }
             let until_ms = match pending.awaited {
@@ -212,9 +208,14 @@ impl Coordinator<'_> {
                 let reports = nodes.into_iter().map(|(node, part)| (node, part, reports.remove(&node))).collect();
                 return turn.out.push(origin.answer(Answer::Explained(reports)));
             }
-            Awaited::Forwarded { to, read, .. } => {
+            Awaited::Forwarded { to, kept, .. } => {
                 // The other node may have executed a write without answering.
-                Failure::NoQuorum { needed: 1, answered: Vec::new(), silent: vec![to], may_take_effect: read.is_none() }
+                Failure::NoQuorum {
+                    needed: 1,
+                    answered: Vec::new(),
+                    silent: vec![to],
+                    may_take_effect: !kept.is_read(),
+                }
             }
             Awaited::Write(written) => {
                 // In a term, a call that has changed nothing waits too.
@@ -257,4 +258,11 @@ impl Coordinator<'_> {
         silent.retain(|node| !answered.contains(node));
         Failure::NoQuorum { needed: need.max_count(), answered, silent, may_take_effect }
     }
+}
+
+/// Returns whether a retryable request was forwarded to a node that is about to answer, or to be replaced.
+fn awaits_failing_node(view: Option<&View>, pending: &PendingRequest) -> bool {
+    let (Some(view), Awaited::Forwarded { to, kept, .. }) = (view, &pending.awaited) else { return false };
+    let is_failing = view.is_overdue(*to) || !view.alive.contains(to);
+    kept.is_retryable() && is_failing
 }

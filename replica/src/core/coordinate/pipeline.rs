@@ -57,6 +57,13 @@ pub(super) struct Unstarted {
     reservation: Option<Reservation>,
 }
 
+impl Unstarted {
+    /// Returns whether it may ask other nodes, which it does once in each round.
+    fn take_turn_to_ask(&mut self, round: u64) -> bool {
+        self.asked_in_round.replace(round) != Some(round)
+    }
+}
+
 /// A write that was forwarded behind a read in flight.
 #[derive(Debug)]
 pub(super) struct LaterWrite {

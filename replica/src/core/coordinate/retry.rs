@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::core::RetryPolicy;
 use crate::core::coordinate::route::with_time_left;
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
-use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest};
 use crate::core::local::turn_state::TurnState;
 use crate::id::{Dot, NodeId};
 use crate::layout::View;
@@ -59,10 +59,10 @@ impl Coordinator<'_> {
     pub(in crate::core) fn on_node_exit(&mut self, turn: &mut TurnState<'_>, node: NodeId) {
         self.promote_all(turn);
         for pending in self.state.pending_requests.values_mut() {
-            if let Awaited::Forwarded { to, write, retry_on_exit: if_ended @ Some(_), .. } = &mut pending.awaited
+            if let Awaited::Forwarded { to, kept, .. } = &mut pending.awaited
                 && *to == node
             {
-                *write = if_ended.take();
+                kept.note_exit();
             }
         }
         let in_doubt = self.connections_in_doubt();
@@ -117,8 +117,8 @@ impl Coordinator<'_> {
         ticket: Ticket,
         pending: &mut PendingRequest,
     ) -> Option<Box<Request>> {
-        let Awaited::Forwarded { to, read, write, unflushed, .. } = &mut pending.awaited else { return None };
-        if let Some(request) = read {
+        let Awaited::Forwarded { to, kept, unflushed, .. } = &mut pending.awaited else { return None };
+        if let Kept::Read(request) = kept {
             if self.is_overtaken(ticket, request) {
                 if unflushed.is_some() || !matches!(pending.origin, Origin::Client(_)) {
                     return None;
@@ -126,9 +126,9 @@ impl Coordinator<'_> {
                 let first = self.first_event_after(ticket, request)?;
                 self.state.attempts.history_mut(pending.origin).must_not_see.get_or_insert(first);
             }
-            return read.take();
+            return kept.take_retryable();
         }
-        let request = write.take()?;
+        let request = kept.take_retryable()?;
         if self.is_write_overtaken(pending.partition, ticket) {
             return None;
         }
@@ -153,7 +153,7 @@ impl Coordinator<'_> {
 
     /// Fails a request. If it is a forwarded write that has yet to run, it will replace nothing that its client writes next.
     pub(super) fn cancel_and_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, pending: PendingRequest) {
-        if let Awaited::Forwarded { to, read: None, .. } = pending.awaited
+        if let Some(to) = pending.awaited.forwarded_write_to()
             && self.state.handovers.is_enabled
         {
             self.request_cancellation(

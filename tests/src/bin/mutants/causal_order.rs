@@ -273,7 +273,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a read does not wait for its pull",
         file: "replica/src/core/coordinate/read/barrier.rs",
-        guard: "if can_catch_up && turn",
+        guard: "if expects_events && turn",
         replacement: "if false && turn",
         args: NODES,
     },

@@ -189,8 +189,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "requests wait for a silent node",
         file: CHANGES,
-        guard: "read.is_some() || write.is_some()",
-        replacement: "false",
+        guard: "_ if view.is_silent(*to) => true,",
+        replacement: "_ if view.is_silent(*to) => false,",
         args: SICK_NODE,
     },
     Mutant {
@@ -210,8 +210,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a retried read sees a later write",
         file: START,
-        guard: "self.could_see_later_write(task.origin, partition)",
-        replacement: "false",
+        guard: "Passage::Passed if self.could_see_later_write(task.origin, task.partition)",
+        replacement: "Passage::Passed if false",
         args: NODES,
     },
     Mutant {

@@ -64,15 +64,15 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "increments add only to canonical numbers",
         file: "crdt/src/cell/rules/reading.rs",
-        guard: "number::parse(&it.value).is_some())",
-        replacement: "crate::Decimal::canonical(&it.value).is_some())",
+        guard: "number::parse(&base.value).is_none()",
+        replacement: "crate::Decimal::canonical(&base.value).is_none()",
         args: GUARANTEES,
     },
     Mutant {
         name: "the later ZADD GT shows",
         file: "crdt/src/cell/rules/reading.rs",
-        guard: "is_beaten(it), Reverse((it.at, it.dot)))",
-        replacement: "is_beaten(it) && false, Reverse((it.at, it.dot)))",
+        guard: "is_below_greatest || is_above_least,",
+        replacement: "false,",
         args: GUARANTEES,
     },
     Mutant {

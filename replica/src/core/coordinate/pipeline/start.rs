@@ -1,4 +1,4 @@
-//! Starts the first requests of a pipeline. [`Coordinator::decide_next`] has every reason why one waits.
+//! Starts the first requests of a pipeline. [`Reason`] lists why one may have to wait.
 
 use crate::core::TICK_MS;
 use crate::core::coordinate::pipeline::{LaterWrite, Pipeline, RESULT_BYTES_PER_EVENT, Source, Unstarted, only_key_of};
@@ -13,10 +13,7 @@ use crate::operation::{Failure, Operation, Request, Write};
 
 /// The next step of a request.
 enum Decision {
-    /// It waits, and so do all behind it.
-    Wait,
-    /// It waits, but others may pass it.
-    Skip,
+    Wait(Reason),
     Execute(Task),
     /// It reads this node's copy, which has all that the coordinator had at this wall-clock time.
     ReadCopy(Task, u64),
@@ -26,6 +23,35 @@ enum Decision {
     Fail(Failure),
     /// This node cannot execute it, but another owner may.
     FailOrForward(Failure),
+}
+
+/// The reason why a request waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// A job has its partition.
+    Job,
+    /// Its coordinator is changing, and earlier requests are still on the way to the previous one.
+    RouteChange,
+    /// The node to which it would be relayed has missed a ping.
+    OverdueCoordinator,
+    /// Earlier reads of its pipeline have no answer yet.
+    ReadsInFlight,
+    /// The coordinator's clock, behind which it can read this node's copy, has not arrived.
+    CoordinatorClock,
+    /// This copy is applying a transfer, and must not be seen halfway.
+    Transfer,
+    /// This node has just returned, and has met no other owner yet.
+    NoOwnerMet,
+    /// This copy lacks events that its session has seen.
+    Session,
+    /// This copy does not cover the clocks of a read quorum yet.
+    ReadBarrier,
+    /// This node may have been bypassed, which the answer to a ping will tell.
+    Ping,
+    /// The other owners have not handed the partition over yet.
+    Handover,
+    /// Too few owners have promised this node's term.
+    Term,
 }
 
 /// Returns whether a request is answered even during a step. A step can take long, and operators must see the node meanwhile.
@@ -48,9 +74,10 @@ impl Coordinator<'_> {
         while index < pipeline.unstarted.len() && self.state.pipelines.result_bytes <= RESULT_BYTES_PER_EVENT {
             let asked_before = pipeline.unstarted[index].barrier.asked_count();
             match self.decide_next(turn, &view, pipeline, index) {
-                Decision::Skip => index += 1,
-                Decision::Wait if pipeline.source == Source::Reports => index += 1,
-                Decision::Wait => {
+                // A session's clock only grows, so its later requests wait too. Those of other sessions pass.
+                Decision::Wait(Reason::Session) => index += 1,
+                Decision::Wait(_) if pipeline.source == Source::Reports => index += 1,
+                Decision::Wait(_) => {
                     // If this read could not ask for clocks on arrival, neither could those behind it.
                     if pipeline.unstarted[index].barrier.asked_count() != asked_before {
                         for later in index + 1..pipeline.unstarted.len() {
@@ -77,41 +104,60 @@ impl Coordinator<'_> {
         index: usize,
     ) -> Decision {
         let next = &mut pipeline.unstarted[index];
-        if self.local.jobs.is_busy(next.request.partition)
-            || self.awaits_route(view, next.caller.origin(), &next.request)
-        {
-            return Decision::Wait;
+        if self.local.jobs.is_busy(next.request.partition) {
+            return Decision::Wait(Reason::Job);
+        }
+        if self.awaits_route(view, next.caller.origin(), &next.request) {
+            return Decision::Wait(Reason::RouteChange);
         }
         self.apply_cancellations(turn, next.request.partition);
         if self.is_cancelled(next.caller.origin()) {
             return Decision::Fail(self.failure_without_effect(view, next));
         }
-        let (to, hop) = match self.next_hop(view, next) {
-            NextHop::Here => return self.decide_here(turn, view, pipeline, index),
-            NextHop::Node(to, hop) => (to, hop),
-            NextHop::None(failure) => return Decision::Fail(failure),
-        };
-        // Another node's write that this one forwards cannot be retried, so it needs a link that is known to work.
+        match self.next_hop(view, next) {
+            NextHop::Here => self.decide_here(turn, view, pipeline, index),
+            NextHop::Node(to, hop) => self.decide_elsewhere(turn, view, pipeline, index, (to, hop)),
+            NextHop::None(failure) => Decision::Fail(failure),
+        }
+    }
+
+    /// As [`Coordinator::decide_next`], for a request that another node coordinates.
+    #[inline]
+    fn decide_elsewhere(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        view: &View,
+        pipeline: &mut Pipeline,
+        index: usize,
+        (to, hop): (NodeId, Hop),
+    ) -> Decision {
+        let next = &pipeline.unstarted[index];
         let is_write = matches!(next.request.operation, Operation::Write(_));
-        if is_write && view.is_overdue(to) && matches!(next.caller.origin(), Origin::Node(..)) {
-            return Decision::Wait;
+        // Another node's write that this one forwards cannot be retried, so it needs a link that is known to work.
+        let is_relayed_write = is_write && matches!(next.caller.origin(), Origin::Node(..));
+        if is_relayed_write && view.is_overdue(to) {
+            return Decision::Wait(Reason::OverdueCoordinator);
         }
         if !pipeline.reads_in_flight.is_empty() {
             // The route changes only when nothing is in flight on it.
             let is_new_route = pipeline.destination != Some(to);
             let is_held = is_write && pipeline.released == 0;
-            return if is_new_route || is_held { Decision::Wait } else { Decision::Forward(to, hop) };
+            return if is_new_route || is_held {
+                Decision::Wait(Reason::ReadsInFlight)
+            } else {
+                Decision::Forward(to, hop)
+            };
         }
         if !self.may_read_copy(to, next) || self.state.attempts.history(next.caller.origin()).is_some() {
             return Decision::Forward(to, hop);
         }
         match next.barrier.coordinator_clock(to, pipeline.last_forwarded) {
-            CoordinatorClock::Awaited => Decision::Wait,
+            CoordinatorClock::Awaited => Decision::Wait(Reason::CoordinatorClock),
             CoordinatorClock::Covered { wall_ms } => Decision::ReadCopy(self.task_for(view, next), wall_ms),
             // With requests behind it, waiting for a clock would add a round trip for each.
             CoordinatorClock::Unasked if pipeline.unstarted.len() == 1 => {
                 self.await_coordinator(turn, pipeline, index, to);
-                Decision::Wait
+                Decision::Wait(Reason::CoordinatorClock)
             }
             CoordinatorClock::Unasked | CoordinatorClock::Unusable => Decision::Forward(to, hop),
         }
@@ -133,18 +179,17 @@ impl Coordinator<'_> {
             return Decision::Fail(failure);
         }
         if self.local.is_in_step(partition) && !is_monitoring(&next.request) {
-            return Decision::Wait;
+            return Decision::Wait(Reason::Transfer);
         }
         if next.request.is_keyed() && self.awaits_owners(view, next, turn.now.mono_ms) {
-            return Decision::Wait;
+            return Decision::Wait(Reason::NoOwnerMet);
         }
-        let round = Some(self.state.pipelines.round);
         if self.lacks_session(&next.request) {
-            if std::mem::replace(&mut next.asked_in_round, round) != round && index == 0 {
+            let may_ask = next.take_turn_to_ask(self.state.pipelines.round);
+            if may_ask && index == 0 {
                 self.request_peer_clocks(turn, partition);
             }
-            // A session's clock only grows, so its later requests are skipped too. Those of other sessions pass.
-            return Decision::Skip;
+            return Decision::Wait(Reason::Session);
         }
         // Check before executing, so that a write which cannot reach its quorum has no effect.
         if !next.barrier.has_reports()
@@ -153,42 +198,67 @@ impl Coordinator<'_> {
             return Decision::Fail(failure);
         }
 
-        let has_reads_in_flight = !pipeline.reads_in_flight.is_empty();
         if next.request.is_quorum_read() {
-            return match self.try_pass_barrier(turn, view, task, next) {
-                Passage::Passed if self.could_see_later_write(task.origin, partition) => {
-                    Decision::Fail(self.failure_without_effect(view, next))
-                }
-                // The states of other nodes could have that write too.
-                Passage::Merge if self.state.attempts.history(task.origin).is_some() => {
-                    Decision::Fail(self.failure_without_effect(view, next))
-                }
-                Passage::Passed if !has_reads_in_flight => Decision::Execute(task),
-                Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.local.me.node) => {
-                    Decision::Merge(task)
-                }
-                Passage::Passed | Passage::Merge | Passage::Waiting => Decision::Wait,
-                Passage::Impossible => Decision::Fail(self.failure_of_barrier(task, &next.barrier)),
-                Passage::NeedsWholeCopy => Decision::FailOrForward(Failure::NotAnOwner),
-            };
+            return self.decide_read(turn, view, task, pipeline, index);
         }
-        let is_write = matches!(next.request.operation, Operation::Write(_));
-        if has_reads_in_flight || (is_write && self.awaits_ping(view, task.origin, &next.request)) {
-            return Decision::Wait;
+        if !pipeline.reads_in_flight.is_empty() {
+            return Decision::Wait(Reason::ReadsInFlight);
         }
-        if is_write && !self.claim(turn, view, task) {
-            return Decision::Wait;
+        if matches!(next.request.operation, Operation::Write(_)) {
+            return self.decide_write(turn, view, task, next);
         }
-        if task.is_in_term {
-            if !self.local.is_readable_owner(partition) {
-                return Decision::FailOrForward(self.no_quorum(partition, task.required_quorum, Vec::new(), false));
+        Decision::Execute(task)
+    }
+
+    #[inline]
+    fn decide_read(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        view: &View,
+        task: Task,
+        pipeline: &mut Pipeline,
+        index: usize,
+    ) -> Decision {
+        let next = &mut pipeline.unstarted[index];
+        let has_reads_in_flight = !pipeline.reads_in_flight.is_empty();
+        match self.try_pass_barrier(turn, view, task, next) {
+            Passage::Passed if self.could_see_later_write(task.origin, task.partition) => {
+                Decision::Fail(self.failure_without_effect(view, next))
             }
-            if std::mem::replace(&mut next.asked_in_round, round) != round {
-                self.prepare_term(turn, task.route());
+            // The states of other nodes could have that write too.
+            Passage::Merge if self.state.attempts.history(task.origin).is_some() => {
+                Decision::Fail(self.failure_without_effect(view, next))
             }
-            if !self.has_promises(task.route(), task.required_quorum) {
-                return Decision::Wait;
+            Passage::Passed if !has_reads_in_flight => Decision::Execute(task),
+            Passage::Merge if !has_reads_in_flight || pipeline.destination == Some(self.local.me.node) => {
+                Decision::Merge(task)
             }
+            Passage::Passed | Passage::Merge => Decision::Wait(Reason::ReadsInFlight),
+            Passage::Waiting => Decision::Wait(Reason::ReadBarrier),
+            Passage::Impossible => Decision::Fail(self.failure_of_barrier(task, &next.barrier)),
+            Passage::NeedsWholeCopy => Decision::FailOrForward(Failure::NotAnOwner),
+        }
+    }
+
+    #[inline]
+    fn decide_write(&mut self, turn: &mut TurnState<'_>, view: &View, task: Task, next: &mut Unstarted) -> Decision {
+        if self.awaits_ping(view, task.origin, &next.request) {
+            return Decision::Wait(Reason::Ping);
+        }
+        if !self.claim(turn, view, task) {
+            return Decision::Wait(Reason::Handover);
+        }
+        if !task.is_in_term {
+            return Decision::Execute(task);
+        }
+        if !self.local.is_readable_owner(task.partition) {
+            return Decision::FailOrForward(self.no_quorum(task.partition, task.required_quorum, Vec::new(), false));
+        }
+        if next.take_turn_to_ask(self.state.pipelines.round) {
+            self.prepare_term(turn, task.route());
+        }
+        if !self.has_promises(task.route(), task.required_quorum) {
+            return Decision::Wait(Reason::Term);
         }
         Decision::Execute(task)
     }
@@ -307,20 +377,28 @@ impl Coordinator<'_> {
             }
             Decision::Fail(failure) => turn.out.push(origin.fail(failure)),
             Decision::FailOrForward(failure) => self.fail_or_forward(turn, origin, *request, failure),
-            Decision::Wait | Decision::Skip => unreachable!("a request that waits stays in its pipeline"),
+            Decision::Wait(reason) => unreachable!("a request that waits for {reason:?} stays in its pipeline"),
         }
 
-        // Any read may have been left to another node, as after a damaged record.
-        if is_read
-            && self.local.last_ticket() > last_ticket
-            && let Some((&ticket, pending)) = self.state.pending_requests.last_key_value()
-            && ticket > last_ticket
-        {
-            pipeline.reads_in_flight.push_back(ticket);
-            pipeline.destination = match pending.awaited {
-                Awaited::Forwarded { to, .. } => Some(to),
-                _ => Some(self.local.me.node),
-            };
+        if is_read {
+            self.note_read_in_flight(pipeline, last_ticket);
         }
+    }
+
+    /// Adds the read that has just started to its pipeline's reads in flight, if it now waits for other nodes.
+    ///
+    /// Any way of starting a read can end so, as a damaged record leaves it to another owner. It is then the newest pending request,
+    /// with a ticket after `ticket_before`.
+    #[inline]
+    fn note_read_in_flight(&self, pipeline: &mut Pipeline, ticket_before: Ticket) {
+        let Some((&ticket, pending)) = self.state.pending_requests.last_key_value() else { return };
+        if ticket <= ticket_before {
+            return;
+        }
+        pipeline.reads_in_flight.push_back(ticket);
+        pipeline.destination = match pending.awaited {
+            Awaited::Forwarded { to, .. } => Some(to),
+            _ => Some(self.local.me.node),
+        };
     }
 }

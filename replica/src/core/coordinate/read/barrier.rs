@@ -138,6 +138,18 @@ impl Barrier {
         self.asked.iter().filter(|asked| asked.shared_events == Some(clock.len())).map(|asked| asked.node).collect()
     }
 
+    fn has_live_node_ahead(&self, view: &View) -> bool {
+        self.asked.iter().any(|asked| matches!(asked.report, Report::Ahead(_)) && view.alive.contains(&asked.node))
+    }
+
+    /// Has the nodes asked again whose answers are long overdue.
+    fn forget_lost_queries(&mut self, now_ms: u64) {
+        if now_ms >= self.asked_ms + ASK_AGAIN_MS && self.awaited().next().is_some() {
+            self.asked.retain(|asked| asked.report != Report::Awaited);
+            self.follows = None;
+        }
+    }
+
     #[inline]
     fn nodes_with(&self, me: NodeId, accepts: impl Fn(&Report) -> bool) -> Nodes {
         let mut nodes = Nodes::new();
@@ -316,13 +328,13 @@ impl Coordinator<'_> {
             return Passage::Passed;
         }
 
-        let mut can_catch_up = true;
+        let mut has_given_up_pull = false;
         if is_behind {
             let is_far_behind = copy.is_far_behind();
-            can_catch_up = self.pull_for_barrier(turn, view, task.partition, barrier);
+            let expects_events = self.pull_for_barrier(turn, view, task.partition, barrier);
             let pull_began_ms = *barrier.pull_began_ms.get_or_insert(turn.now.mono_ms);
             let wait_ms = (task.timeout_ms / 2).min(MAX_PULL_WAIT_MS);
-            if can_catch_up && turn.now.mono_ms < pull_began_ms + wait_ms {
+            if expects_events && turn.now.mono_ms < pull_began_ms + wait_ms {
                 self.ask_quorum(turn, view, task, barrier);
                 return Passage::Waiting;
             }
@@ -331,26 +343,26 @@ impl Coordinator<'_> {
             }
             // Another quorum may have nothing that this copy lacks, as the same side of a netsplit that has just healed.
             barrier.is_hedged = true;
+            let is_long_pull = is_far_behind && barrier.has_live_node_ahead(view);
+            let can_pull_finish = expects_events || is_long_pull;
             // Only a listing goes on waiting for a pull that has stalled or is long, because its client cannot tell that keys are missing.
-            let has_source =
-                barrier.asked.iter().any(|it| matches!(it.report, Report::Ahead(_)) && view.alive.contains(&it.node));
-            can_catch_up = read.request.is_listing() && (can_catch_up || (is_far_behind && has_source));
-        } else if turn.now.mono_ms >= barrier.asked_ms + ASK_AGAIN_MS && barrier.awaited().next().is_some() {
-            barrier.asked.retain(|asked| asked.report != Report::Awaited);
-            barrier.follows = None;
+            has_given_up_pull = !(read.request.is_listing() && can_pull_finish);
+        } else {
+            barrier.forget_lost_queries(turn.now.mono_ms);
         }
+
         let possible = self.ask_quorum(turn, view, task, barrier);
         covered.retain(|node| possible.contains(node));
         if replicas.is_quorum(need, &covered, &possible) {
-            Passage::Passed
-        } else if !replicas.is_quorum(need, &possible, &possible) {
-            Passage::Impossible
-        } else if !can_catch_up && need.owners <= 1 && !barrier.awaited().any(|node| possible.contains(&node)) {
-            // A sloppy quorum settles for the nodes that it can use.
-            Passage::Passed
-        } else {
-            Passage::Waiting
+            return Passage::Passed;
         }
+        if !replicas.is_quorum(need, &possible, &possible) {
+            return Passage::Impossible;
+        }
+        // A sloppy quorum settles for the nodes that it can use, once no other can answer.
+        let may_shrink = has_given_up_pull && need.owners <= 1;
+        let expects_answer = barrier.awaited().any(|node| possible.contains(&node));
+        if may_shrink && !expects_answer { Passage::Passed } else { Passage::Waiting }
     }
 
     /// Pulls from the nodes that are ahead. Returns whether their events can be expected soon.
@@ -361,18 +373,18 @@ impl Coordinator<'_> {
         partition: PartitionId,
         barrier: &Barrier,
     ) -> bool {
-        let mut can_catch_up = true;
+        let mut expects_events = true;
         for asked in &barrier.asked {
             let (Report::Ahead(clock), Some(copy)) = (&asked.report, self.local.partitions.get(partition)) else {
                 continue;
             };
             if !view.alive.contains(&asked.node) || copy.is_far_behind() || copy.is_blocked_on(clock) {
-                can_catch_up = false;
+                expects_events = false;
             } else if copy.is_behind(asked.node, clock) {
                 self.pull_if_lacking(turn, partition, asked.node, clock);
             }
         }
-        can_catch_up
+        expects_events
     }
 
     /// Takes a clock from a bundle. Returns `false` if it has events that this copy lacks, which need the checks of a message.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::SILENCE_MS;
 use crate::core::coordinate::pipeline::{Source, Unstarted};
-use crate::core::coordinate::{Awaited, Coordinator, Origin};
+use crate::core::coordinate::{Awaited, Coordinator, Kept, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{LAST_WORDS_MS, RetryPolicy};
 use crate::id::{NodeId, PartitionId};
@@ -42,7 +42,7 @@ impl Coordinator<'_> {
         let writes = self.state.pending_requests.values().filter(|pending| {
             let is_from_client = matches!(pending.origin, Origin::Client(_));
             is_from_client
-                && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if has_failed(to))
+                && matches!(&pending.awaited, Awaited::Forwarded { to, kept, .. } if !kept.is_retryable() && has_failed(to))
         });
         writes.map(|pending| (pending.partition, self.state.pipelines.source_of(pending.origin))).collect()
     }
@@ -72,12 +72,13 @@ impl Coordinator<'_> {
         let in_doubt = self.connections_in_doubt();
         let mut tickets = Vec::new();
         for (ticket, pending) in &self.state.pending_requests {
-            let Awaited::Forwarded { to, read, write, grace_until_ms: None, .. } = &pending.awaited else { continue };
-            let is_stuck = match read {
-                _ if view.is_silent(*to) => read.is_some() || write.is_some(),
-                Some(read) => view.is_impaired(*to) && !self.is_overtaken(*ticket, read),
+            let Awaited::Forwarded { to, kept, grace_until_ms: None, .. } = &pending.awaited else { continue };
+            let is_stuck = match kept {
+                Kept::WriteUntilExit(_) | Kept::Nothing => false,
+                _ if view.is_silent(*to) => true,
+                Kept::Read(read) => view.is_impaired(*to) && !self.is_overtaken(*ticket, read),
                 // A zone's only owner has no other node to acknowledge its writes.
-                None => view.is_impaired(*to) && write.is_some() && !view.replicas_on(pending.route()).contains(*to),
+                Kept::RetryableWrite(_) => view.is_impaired(*to) && !view.replicas_on(pending.route()).contains(*to),
             };
             let connection = (pending.partition, self.state.pipelines.source_of(pending.origin));
             if is_stuck && view.first_hop(pending.route()) != Some(*to) && !in_doubt.contains(&connection) {
@@ -94,11 +95,12 @@ impl Coordinator<'_> {
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
     pub(in crate::core::coordinate) fn await_old_routes(&mut self, turn: &TurnState<'_>, before: &View, view: &View) {
         for (ticket, pending) in &self.state.pending_requests {
-            let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
+            let Awaited::Forwarded { to, kept, .. } = &pending.awaited else { continue };
             let first = view.next_hop(pending.route());
             let is_old_route =
                 first != before.next_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
-            if is_old_route && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
+            let has_no_order = matches!(kept, Kept::Read(request) if !matches!(request.operation, Operation::Read(_)));
+            if is_old_route && !has_no_order {
                 let request = OldRequest { ticket: *ticket, origin: pending.origin, until_ms: turn.now.mono_ms };
                 self.state.old_routes.entry(pending.route()).or_default().requests.push(request);
             }
@@ -111,8 +113,7 @@ impl Coordinator<'_> {
         for (ticket, pending) in
             self.state.pending_requests.iter().filter(|(_, pending)| pending.partition == partition)
         {
-            if matches!(&pending.awaited, Awaited::Forwarded { to, read: None, .. } if later_owners().any(|node| node == to))
-            {
+            if pending.awaited.forwarded_write_to().is_some_and(|to| later_owners().any(|node| *node == to)) {
                 let old = self.state.old_routes.entry(pending.route()).or_default();
                 old.requests.push(OldRequest { ticket: *ticket, origin: pending.origin, until_ms: now_ms });
                 old.is_taking_over = true;

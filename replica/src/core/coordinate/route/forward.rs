@@ -1,7 +1,7 @@
 //! Forwarding: sends a request to the node that routing has chosen, and relays the answer.
 
 use crate::core::coordinate::route::{slack_ms, with_time_left};
-use crate::core::coordinate::{Awaited, Caller, Coordinator, Origin, PendingRequest, Task};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, RetryPolicy};
 use crate::id::NodeId;
@@ -115,14 +115,14 @@ impl Coordinator<'_> {
         to: NodeId,
         request: &Request,
     ) -> Awaited {
-        let copy = || Some(Box::new(request.clone()));
-        let read = if matches!(request.operation, Operation::Write(_)) { None } else { copy() };
-        let (write, retry_on_exit) = match self.retry_policy(origin, request) {
-            RetryPolicy::Never => (None, None),
-            RetryPolicy::IfEnded => (None, copy()),
-            RetryPolicy::IfGone => (copy(), None),
+        let copy = || Box::new(request.clone());
+        let kept = match self.retry_policy(origin, request) {
+            _ if !matches!(request.operation, Operation::Write(_)) => Kept::Read(copy()),
+            RetryPolicy::Never => Kept::Nothing,
+            RetryPolicy::IfEnded => Kept::WriteUntilExit(copy()),
+            RetryPolicy::IfGone => Kept::RetryableWrite(copy()),
         };
-        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None, unflushed: None }
+        Awaited::Forwarded { to, kept, grace_until_ms: None, unflushed: None }
     }
 
     /// Returns this node's clock, if it counts towards the quorum of a read.
@@ -145,7 +145,7 @@ impl Coordinator<'_> {
         // A node that hears no acknowledgements fails its writes. Their retries are due anyway.
         if matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: true, .. }))
             && let Some(pending) = self.state.pending_requests.get(&ticket)
-            && let Awaited::Forwarded { to, write: Some(_), .. } = pending.awaited
+            && let Awaited::Forwarded { to, kept: Kept::RetryableWrite(_), .. } = pending.awaited
             && self.local.view.as_ref().is_some_and(|view| view.is_silent(to) || !view.alive.contains(&to))
         {
             return;
@@ -157,7 +157,7 @@ impl Coordinator<'_> {
         let route = pending.route();
         let origin = pending.origin;
         let mut answer = answer.restore_from_wire(by);
-        let Awaited::Forwarded { to, read: Some(request), .. } = pending.awaited else {
+        let Awaited::Forwarded { to, kept: Kept::Read(request), .. } = pending.awaited else {
             return turn.out.push(origin.relay(by, answer));
         };
         // A read that was refused can go to the next owner. It keeps its ticket, and so its place in its pipeline.

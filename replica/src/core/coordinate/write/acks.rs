@@ -66,7 +66,7 @@ impl Coordinator<'_> {
         self.promote(turn, ticket);
         let holders = std::mem::take(&mut written.receipt.holders);
         if let Some(pending) = self.state.pending_requests.get_mut(&ticket)
-            && matches!(pending.awaited, Awaited::Forwarded { to, read: None, .. } if to == from)
+            && pending.awaited.forwarded_write_to() == Some(from)
         {
             // From here on the request waits like a write that this node has coordinated.
             pending.awaited = Awaited::Write(written);
@@ -187,5 +187,5 @@ impl Coordinator<'_> {
 /// Returns whether a request is a write. A forwarded one takes acknowledgements too, because a replica's may arrive
 /// before the coordinator's result.
 fn takes_acks(pending: &PendingRequest) -> bool {
-    matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. })
+    matches!(pending.awaited, Awaited::Write(_)) || pending.awaited.forwarded_write_to().is_some()
 }
