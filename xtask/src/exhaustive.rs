@@ -9,8 +9,8 @@ use crate::tiers::{
 };
 use crate::{USAGE, js, package, releases, systems, tools};
 
-pub(crate) const PARTS: [&str; 9] =
-    ["packages", "systems", "scenarios", "releases", "findings", "seeds", "models", "simulator", "fuzz"];
+pub(crate) const PARTS: [&str; 10] =
+    ["packages", "systems", "scenarios", "releases", "findings", "seeds", "models", "simulator", "fuzz", "mutants"];
 
 /// Compiles more forms of each type into the tests of `crdt`. It is set whenever they are optimized, so that they are built once.
 const DEEP: &str = "CRDT_TEST_DEEP";
@@ -68,6 +68,10 @@ pub(crate) fn run_part(part: &str) -> Outcome {
             SIMULATIONS.iter().try_for_each(|flags| run(&mut command(&format!("{simulate} {flags}"))))
         }
         "fuzz" => fuzz(),
+        "mutants" => {
+            tools::install_for_tests()?;
+            run(&mut command("cargo run --quiet --release -p dotted-tests --bin mutants"))
+        }
         _ => Err(USAGE.into()),
     }
 }

@@ -30,7 +30,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   train ADDRESS..
                  send the traffic on which a packaged server is profiled to running nodes
   long [FILTER]  run the long tier of tests, or those of any tier whose names contain FILTER
-  exhaustive [packages|systems|scenarios|releases|findings|seeds|models|simulator|fuzz]
+  exhaustive [packages|systems|scenarios|releases|findings|seeds|models|simulator|fuzz|mutants]
                  run the exhaustive tier, or one part of it";
 
 fn main() -> ExitCode {

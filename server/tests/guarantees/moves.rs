@@ -125,7 +125,30 @@ pub fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + 
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
+/// Postpones the TTLs of a command past the end of its scenario. They still move with their keys, and are still compared.
+///
 /// Faults take time, in which the specification would have to follow the expiry of keys in two places.
+fn with_distant_ttls(line: Line) -> Line {
+    let Line::Run { node, command, reply } = line else { return line };
+    let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+    for at in 0..words.len() {
+        let offset = match words[at].as_str() {
+            "PX" => 1,
+            "SETEX" | "PSETEX" | "RESTORE" => 2,
+            name if name.ends_with("EXPIRE") || name.ends_with("EXPIREAT") => 2,
+            _ => continue,
+        };
+        // A time of 0 removes a key at once, or means that it has no TTL.
+        if let Some(word) = words.get_mut(at + offset)
+            && let Ok(time @ 1..) = word.parse::<u64>()
+        {
+            *word = (time + 1_000_000_000).to_string();
+        }
+    }
+    Line::Run { node, command: words.join(" "), reply }
+}
+
+/// [`missed`] checks the TTLs of a node that misses a move.
 fn has_ttl(line: &Line) -> bool {
     matches!(line, Line::Run { command, .. } if ["EXPIRE", "SETEX", " PX ", "RESTORE"].iter().any(|word| command.contains(word)))
 }
@@ -141,9 +164,8 @@ fn moves_change_no_reply() {
 #[test]
 fn failed_and_overtaken_transfers_change_no_reply() {
     check(100, |line, _, rng| match line {
-        _ if has_ttl(&line) => Vec::new(),
         Line::Heal => vec![line, Line::Move(rng.u64(1..1_000))],
-        _ => vec![line],
+        _ => vec![with_distant_ttls(line)],
     });
 }
 

@@ -1,6 +1,8 @@
-//! Three devices edit and move one card. What any of them has shown must keep its order, and what one has erased must stay so.
+//! Three devices edit and move one card. What one has erased must stay so, and what any has shown must keep its order.
+//!
+//! The manual has one exception to the order: concurrent insertions, while the card moves. It calls that rare.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crdt::prelude::*;
 use serde_json::json;
@@ -39,10 +41,18 @@ fn start(seed: u64, has_node: bool) -> Devices {
 }
 
 fn check(seed: u64, kinds: u8, has_node: bool) {
+    assert!(keeps_order(seed, kinds, has_node), "seed {seed}");
+}
+
+/// Runs a history. Returns `false` if the order has changed in the way that the manual allows, and panics at any other fault.
+fn keeps_order(seed: u64, kinds: u8, has_node: bool) -> bool {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut devices = start(seed, has_node);
     let mut order = Order::default();
     let mut expected = BTreeSet::new();
+    let mut shown_at_insertion = BTreeMap::new();
+    let mut has_moved = false;
+    let mut is_order_kept = true;
     for letter in 'A'..'e' {
         let is_end = letter >= '_';
         let who = if is_end { letter as usize % 3 } else { random.usize(..3) };
@@ -78,22 +88,32 @@ fn check(seed: u64, kinds: u8, has_node: bool) {
         }
         if kind < 3 || kind == 13 {
             expected.insert(letter as usize);
+            shown_at_insertion.insert(letter as usize, sequences.concat());
         }
+        has_moved |= matches!(kind, 3 | 8 | 9);
         let (path, shown) = card(devices.json(who));
         println!("{who}: step {kind} gives {shown:?} in {}", path[0]);
-        assert!(shown.iter().all(|sequence| order.admits(sequence)), "seed {seed}");
+        // Elements between the two that have changed places change with them, and so do later ones.
+        if is_order_kept && let Some(changed) = shown.iter().find(|sequence| !order.admits(sequence)) {
+            let are_concurrent =
+                |(one, other): (usize, usize)| !shown_at_insertion[&one.max(other)].contains(&one.min(other));
+            assert!(has_moved && order.reversed_in(changed).any(are_concurrent), "seed {seed}");
+            is_order_kept = false;
+        }
     }
     assert!((1..3).all(|who| devices.json(who).to_value() == devices.json(0).to_value()), "seed {seed} diverges");
     let mut shown = card(devices.json(0)).1.concat();
     shown.sort_unstable();
     assert_eq!(shown, Vec::from_iter(expected), "seed {seed}");
+    is_order_kept
 }
 
 #[test]
 fn edits_of_three_devices_keep_their_order_and_their_erasures_through_moves() {
-    for seed in seeds::range(1_000) {
-        check(seed, [ERASURES, ALL][seed as usize % 2], true);
-    }
+    let seeds = seeds::range(1_000);
+    let changed: Vec<u64> =
+        seeds.clone().filter(|seed| !keeps_order(*seed, [ERASURES, ALL][*seed as usize % 2], true)).collect();
+    assert!(changed.len() <= 1 + seeds.count() / 1_000, "the order has changed under the seeds {changed:?}");
 }
 
 #[test]

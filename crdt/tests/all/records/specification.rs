@@ -289,6 +289,15 @@ pub(super) struct Order {
 }
 
 impl Order {
+    /// Iterates over the pairs that a sequence has in the opposite order of an earlier one.
+    pub(super) fn reversed_in(&self, sequence: &[usize]) -> impl Iterator<Item = (usize, usize)> {
+        let place = move |element: &usize| sequence.iter().position(|it| it == element);
+        self.pairs
+            .iter()
+            .copied()
+            .filter(move |(first, second)| place(first).zip(place(second)).is_some_and(|(x, y)| x > y))
+    }
+
     /// Records a sequence that shows, and returns whether it agrees with all earlier ones.
     pub(super) fn admits(&mut self, sequence: &[usize]) -> bool {
         for (at, first) in sequence.iter().enumerate() {

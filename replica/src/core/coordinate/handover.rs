@@ -4,12 +4,18 @@
 //! 2. An owner that grants stops executing, and sends its clock.
 //! 3. The claimant executes once it has all of those clocks, and until it grants in turn.
 //!
-//! So two owners that reach each other never execute side by side, however much their views differ, and each has its
+//! So two owners that answer each other in time never execute side by side, however much their views differ, and each has its
 //! predecessor's writes. Views only choose where requests go. Concurrent claims are ordered as in Ricart and Agrawala's
 //! mutual exclusion (1981).
 //!
-//! A claim does not wait for a silent or unreachable owner. That one claims again when it notices that it was paused, or hears
-//! that it was bypassed. A grant is a short lease: an owner that has just got one is waited for, even if it looks silent.
+//! Writes must stay available, so a claim goes on without an owner:
+//!
+//! - at once, if that is silent or unreachable. A grant is a short lease, so one that has just got one is still waited for;
+//! - after [`IMPAIRED_WAIT_MS`], if it has stepped aside for its disk;
+//! - after three quarters of the writes' timeout, in any other case. The time for which it says that it is busy does not count.
+//!
+//! That owner may then execute beside this one, until the claim reaches it or it notices that it was bypassed. Their writes are
+//! concurrent and merge, as after a netsplit. Only [terms](super::terms) keep both from being acknowledged.
 
 mod leave;
 

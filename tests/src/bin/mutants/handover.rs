@@ -11,8 +11,6 @@ const CHANGES: &str = "replica/src/core/coordinate/route/changes.rs";
 const RETRY: &str = "replica/src/core/coordinate/retry.rs";
 const LEAVE: &str = "replica/src/core/coordinate/handover/leave.rs";
 const PINGS: &str = "replica/src/cluster/pings.rs";
-const CANCELLATION: &str = "replica/src/partition/cancellation.rs";
-const VIEW: &str = "replica/src/core/view.rs";
 const CORE: &str = "replica/src/core.rs";
 const UNFLUSHED: &str = "replica/src/core/coordinate/unflushed.rs";
 

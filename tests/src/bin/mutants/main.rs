@@ -1,7 +1,9 @@
 //! A test of the tests: takes guards out of the replication code, one at a time, in a copy of the workspace, and lets
 //! the simulator find out, or a test where no simulator can. One that stays unnoticed is a failure.
 //!
-//! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
+//! The *control* comes first: each check runs on the code as it is, and must pass. Otherwise it would notice every mutant.
+//!
+//! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names or files contain one of them.
 
 mod bundles;
 mod causal_order;
@@ -12,6 +14,7 @@ mod routes;
 mod rules;
 mod terms;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -415,7 +418,8 @@ fn all() -> impl Iterator<Item = &'static Mutant> {
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let is_chosen = |mutant: &&Mutant| words.is_empty() || words.iter().any(|word| mutant.name.contains(word));
+    let has_word = |text: &str| words.iter().any(|word| text.contains(word));
+    let is_chosen = |mutant: &&Mutant| words.is_empty() || has_word(mutant.name) || has_word(mutant.file);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_owned).unwrap_or_default();
     let work_dir = root.join("target/mutants");
     let mut failed = 0;
@@ -424,6 +428,14 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let chosen: Vec<&Mutant> = all().filter(is_chosen).collect();
+    if chosen.is_empty() {
+        eprintln!("no mutant has any of the words {words:?}");
+        return ExitCode::FAILURE;
+    }
+    if let Err(why) = run_control(&chosen, &work_dir) {
+        eprintln!("{why}");
+        return ExitCode::FAILURE;
+    }
     for (at, mutant) in chosen.iter().enumerate() {
         let found = try_one(mutant, &work_dir);
         let verdict = match &found {
@@ -436,6 +448,19 @@ fn main() -> ExitCode {
     }
     println!("{} guards taken out, {failed} not noticed", chosen.len());
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs each check of these mutants once, without any of them.
+fn run_control(mutants: &[&Mutant], work_dir: &Path) -> Result<(), String> {
+    let checks: BTreeSet<&[&str]> = mutants.iter().map(|mutant| mutant.args).collect();
+    for args in checks {
+        match check(args, work_dir) {
+            Ok(None) => println!("control {args:?}: passes"),
+            Ok(Some(violation)) => return Err(format!("control {args:?} FAILS WITHOUT A MUTANT: {violation}")),
+            Err(why) => return Err(format!("control {args:?} CANNOT BE TRIED: {why}")),
+        }
+    }
+    Ok(())
 }
 
 /// Copies the sources, so that a run that is stopped leaves nothing behind.
@@ -465,10 +490,14 @@ fn try_one(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
         return Err(format!("the guard does not stand once in {}", mutant.file));
     }
     std::fs::write(&file, text.replace(mutant.guard, mutant.replacement)).map_err(|why| why.to_string())?;
-    let outcome =
-        if mutant.args.first() == Some(&"test") { test(mutant, work_dir) } else { simulate(mutant, work_dir) };
+    let outcome = check(mutant.args, work_dir);
     std::fs::write(&file, text).map_err(|why| why.to_string())?;
     outcome
+}
+
+/// Runs tests or the simulator on the copy, and returns the first failure.
+fn check(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
+    if args.first() == Some(&"test") { test(args, work_dir) } else { simulate(args, work_dir) }
 }
 
 fn cargo(work_dir: &Path) -> Command {
@@ -483,10 +512,10 @@ fn cargo(work_dir: &Path) -> Command {
 }
 
 /// The first test that fails, if there is any.
-fn test(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
+fn test(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
     let mut run = cargo(work_dir);
     // The copy has no `.cargo`, and lies three folders below the checkout.
-    run.args(mutant.args).args(["--config", "../../../.cargo/optimized.toml"]).env("DOTTED_SEED_SCALE", "1");
+    run.args(args).args(["--config", "../../../.cargo/optimized.toml"]).env("DOTTED_SEED_SCALE", "1");
     // With small codegen units, little besides the changed module is optimized again.
     for package in ["replica", "server"] {
         run.arg("--config").arg(format!("profile.dev.package.{package}.codegen-units=256"));
@@ -500,10 +529,10 @@ fn test(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
     }
 }
 
-fn simulate(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
+fn simulate(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
     let mut run = cargo(work_dir);
     run.args(["run", "--release", "-q", "-p", "dotted-tests", "--bin", "simulate", "--"]);
-    run.args(["--first", "--seeds", SEEDS]).args(mutant.args);
+    run.args(["--first", "--seeds", SEEDS]).args(args);
     let output = run.output().map_err(|why| why.to_string())?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     match stdout.lines().find(|line| line.starts_with("seed ")) {
