@@ -94,6 +94,16 @@ fn clients_are_served_while_a_node_is_paused() {
     assert_served(&[Sickness::Paused]);
 }
 
+/// Another zone has retried a write and then deleted its key. The first attempt still waits at the paused node.
+#[test]
+fn only_owner_of_a_zone_drops_the_retried_writes_that_it_finds_after_a_pause() {
+    for seed in [1, 26] {
+        let mut shoppers = Shoppers::new(Workload::Zones, 0);
+        let served = shoppers.run(seed, Sickness::Paused);
+        assert_eq!(check_values(&served, Sickness::Paused, shoppers), Ok(()), "seed {seed}");
+    }
+}
+
 #[test]
 fn clients_are_served_while_a_node_is_suspended_with_its_clocks() {
     assert_served(&[Sickness::Suspended]);

@@ -71,6 +71,8 @@ pub(super) struct Handovers {
     /// The claims to grant once this node's current writes have run.
     due_grants: Vec<(Route, NodeId, Ticket)>,
     leases: BTreeMap<(Route, NodeId), Lease>,
+    /// The routes within a zone that this node has not claimed since it was away.
+    unclaimed_since_absence: BTreeSet<Route>,
     /// While this node leaves: the members that may still need it for a partition.
     needed_by: Option<BTreeSet<(PartitionId, NodeId)>>,
 }
@@ -85,6 +87,7 @@ impl Default for Handovers {
             last_number: 0,
             due_grants: Vec::new(),
             leases: BTreeMap::new(),
+            unclaimed_since_absence: BTreeSet::new(),
             needed_by: None,
         }
     }
@@ -139,6 +142,11 @@ impl Handovers {
                 claim.began_ms = claim.began_ms.max((claim.began_ms + busy_ms).min(now_ms));
             }
         }
+    }
+
+    /// Records that another zone may have taken this one's requests on a partition, and retried those that wait here.
+    pub(super) fn note_absence_from_zone(&mut self, partition: PartitionId) {
+        self.unclaimed_since_absence.insert(route_of(partition, true));
     }
 
     /// Lets the grants of one partition lapse.
@@ -199,6 +207,7 @@ impl Coordinator<'_> {
             return false;
         }
         self.state.handovers.held[index_of(route)] = true;
+        self.state.handovers.unclaimed_since_absence.remove(&route);
         self.state
             .handovers
             .due_grants
@@ -213,7 +222,9 @@ impl Coordinator<'_> {
             owners.filter(|node| *node != self.local.me.node && view.alive.contains(node)).collect()
         };
         let others = others_on(route);
-        let was_away = self.local.partitions.get(route.partition).is_some_and(|copy| copy.catch_up.may_be_stale);
+        let may_be_stale = self.local.partitions.get(route.partition).is_some_and(|copy| copy.catch_up.may_be_stale);
+        // Clocks that were sent during the absence can end the staleness early. Only a grant is known to be newer.
+        let was_away = may_be_stale || self.state.handovers.unclaimed_since_absence.contains(&route);
         // While a zone's only owner was away, another zone has taken its requests.
         if others.is_empty() && was_away { others_on(route.partition.into()) } else { others }
     }

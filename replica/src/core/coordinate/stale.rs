@@ -55,6 +55,9 @@ impl Coordinator<'_> {
                 copy.catch_up.may_be_stale = true;
                 copy.catch_up.resumed_at_ms = Some(now_ms);
                 self.state.terms.end(copy.id);
+                if view.has_zones() {
+                    self.state.handovers.note_absence_from_zone(copy.id);
+                }
                 copy.peers.values_mut().for_each(|peer| peer.has_fresh_report = false);
             }
         }

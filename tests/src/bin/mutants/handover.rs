@@ -164,6 +164,13 @@ pub(super) const RULES: &[Mutant] = &[
         args: NODES,
     },
     Mutant {
+        name: "the only owner of a zone asks no other zone after a pause",
+        file: "replica/src/core/coordinate/stale.rs",
+        guard: "self.state.handovers.note_absence_from_zone(copy.id);",
+        replacement: "",
+        args: SICK_NODE,
+    },
+    Mutant {
         name: "a returning node does not wait for the owners",
         file: START,
         guard: "self.awaits_owners(view, next, turn.now.mono_ms)",
