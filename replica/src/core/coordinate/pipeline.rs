@@ -349,6 +349,21 @@ impl Coordinator<'_> {
         self.state.pipelines.wake(partition);
     }
 
+    /// Has the waiting reads of a sender ask for clocks again. Those that they have asked for may be older than its last write.
+    pub(super) fn restart_barriers(&mut self, origin: Origin, partition: PartitionId) {
+        let source = self.state.pipelines.source_of(origin);
+        for pipeline in self.state.pipelines.of_mut(partition).iter_mut().filter(|it| it.source == source) {
+            if pipeline.unstarted.iter().all(|waiting| waiting.barrier.asked_count() == 0) {
+                continue;
+            }
+            // Late answers name the old tickets. Every request gets a new one, so that they stay in order.
+            for waiting in &mut pipeline.unstarted {
+                waiting.barrier = Barrier::new(self.local.new_ticket());
+            }
+        }
+        self.state.pipelines.wake(partition);
+    }
+
     /// Starts the requests that the current event has let through.
     pub(super) fn advance_woken(&mut self, turn: &mut TurnState<'_>) {
         self.state.pipelines.result_bytes = 0;

@@ -151,8 +151,12 @@ impl Coordinator<'_> {
             return;
         }
         let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
-        if matches!(answer, Answer::Written(_)) {
+        if let Answer::Written(written) = &answer {
             self.record_executed(pending.partition, ticket);
+            // If its node has relayed the write, the answer can come before the delta.
+            if self.local.clock(pending.partition).is_some_and(|clock| !clock.has_all_of(&written.own.context)) {
+                self.restart_barriers(pending.origin, pending.partition);
+            }
         }
         let route = pending.route();
         let origin = pending.origin;
