@@ -1,4 +1,4 @@
-//! Property tests for types that are built on dot stores, with the harness of the crate [`laws`](::laws).
+//! Property tests for types that are built on dot stores, with the harness of the crate [`laws`].
 //!
 //! Implement [`Tested`] for your type, and run its [`laws`](Tested::laws). A failure is shrunk, and printed as a diagram with
 //! the call that replays it. That crate's README has the specifications, the options, and the shapes of runs.

@@ -40,7 +40,7 @@ impl Core {
         self.anti_entropy.take_streamed()
     }
 
-    /// Returns whether this node has declared that it is [leaving](Condition::Leaving), and no reachable member awaits its answer or
+    /// Returns whether this node has declared that it is [leaving](crate::Condition::Leaving), and no reachable member awaits its answer or
     /// will send it another request. They have also received all of its deltas.
     #[must_use]
     pub fn has_handed_over(&self) -> bool {

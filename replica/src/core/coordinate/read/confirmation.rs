@@ -30,7 +30,7 @@ const MAX_MEMBERS: usize = 3;
 /// The longest time for which a peer whose summaries keep differing is not asked.
 const MAX_PAUSE_MS: u64 = 64 * TICK_MS;
 
-/// The name of a round of [`Core::confirm`].
+/// The name of a round of [`Core::confirm`](crate::Core::confirm).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoundId(Ticket);
 
