@@ -103,6 +103,22 @@ where
     walk
 }
 
+/// Returns the defaults with these dots that would show in an object, if there are any.
+fn part_that_shows<A, S>(defaults: &State<S>, dots: &CausalContext<A>, object: &State<S>) -> Option<Delta<S>>
+where
+    A: ActorBytes + From<ActorId>,
+    S: StoreBytes<Actor = A>,
+{
+    let walk = compare(&**defaults, object, object.context());
+    let wanted = walk.missing.intersection(dots);
+    if wanted.is_empty() {
+        return None;
+    }
+    let mut context = CausalContext::from_iter(walk.markers).intersection(dots);
+    context.union(&wanted);
+    Some(Delta::new(defaults.part(&wanted), context))
+}
+
 impl<A, S, T> Durable<S, T>
 where
     A: ActorBytes + From<ActorId> + Send + 'static,
@@ -176,22 +192,20 @@ where
         if !awaited.beyond(&self.history.version).is_empty() {
             return Ok(());
         }
-        match &self.defaults {
-            Some(overlay) if overlay.shown.is_none() => {}
-            Some(_) => self.store_pending_defaults(|_, delta| actor_of(delta))?,
+        let dots = match &self.defaults {
+            Some(overlay) if overlay.has_all_dots_of(defaults) => CausalContext::new(),
+            // Those of other versions of the app are among them. The app's own take the place of those of 0.3.0.
+            Some(_) => default_dots(defaults.context()),
             // The app has not supplied its defaults since the start, or its store cannot show any.
-            None => {
-                let walk = compare(&**defaults, self.state(), self.state().context());
-                let wanted = walk.missing.intersection(defaults.context());
-                if !wanted.is_empty() {
-                    let mut dots = CausalContext::from_iter(walk.markers).intersection(defaults.context());
-                    dots.union(&wanted);
-                    let delta = Delta::new(defaults.part(&wanted), dots);
-                    let bytes = delta.to_bytes();
-                    self.log_initial_change(actor_of(&bytes), bytes)?;
-                    self.take(&delta);
-                }
-            }
+            None => defaults.context().clone(),
+        };
+        if let Some(delta) = part_that_shows(defaults, &dots, self.state()) {
+            let bytes = delta.to_bytes();
+            self.log_initial_change(actor_of(&bytes), bytes)?;
+            self.take(&delta);
+        }
+        if self.defaults.as_ref().is_some_and(|overlay| overlay.shown.is_some()) {
+            self.store_pending_defaults(|_, delta| actor_of(delta))?;
         }
         self.yielding.taken_back = None;
         Ok(())

@@ -220,7 +220,7 @@ fn every_edit_of_devices_shows_or_was_replaced_or_is_listed() {
 /// Each has rival moves, a rebase or an undo in a combination that few seeds reach.
 #[test]
 fn rare_runs_that_once_lost_an_edit_hold() {
-    for seed in [245, 614, 860, 1573, 1600, 1971, 2615, 4300] {
+    for seed in [175, 245, 614, 860, 1573, 1600, 1971, 2615, 4300] {
         Model::new(seed, Edits::All).run(&mut Peers::new(seed));
     }
     for seed in [36, 454, 599, 1152, 1197, 1659, 2200, 2214, 2615, 2905, 2995, 3320, 4278] {

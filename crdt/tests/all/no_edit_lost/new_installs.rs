@@ -246,3 +246,16 @@ fn edit_at_time_zero_is_not_taken_for_a_default() {
     sync(&mut one, &mut other).unwrap();
     assert_eq!([one.value(), other.value()], [7; 2]);
 }
+
+#[test]
+fn replica_without_edits_keeps_the_defaults_of_a_later_version_when_it_meets_an_edit() {
+    let [mut idle, mut later, mut used] = [(); 3].map(|()| Durable::<Json, _>::in_memory());
+    let first_version = |root: &mut Edit<'_, Json>| root.set(json!({"title": "Notes"}));
+    idle.initialize(first_version).unwrap();
+    used.initialize(first_version).unwrap();
+    later.initialize(|root| root.set(json!({"title": "Notes", "theme": "dark"}))).unwrap();
+    sync(&mut idle, &mut later).unwrap();
+    used.edit(|root| root.key("title").set("Plans")).unwrap();
+    sync(&mut idle, &mut used).unwrap();
+    assert_eq!(idle.to_value(), json!({"title": "Plans", "theme": "dark"}));
+}
