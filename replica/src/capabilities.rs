@@ -200,7 +200,7 @@ impl Message {
             return None;
         }
         if !theirs.has(Capabilities::CAUSAL_ORDER)
-            && let Some(message) = self.without_needs()
+            && let Some(message) = self.without_dependencies()
         {
             return message.into_understood(theirs).map(Cow::Owned);
         }
@@ -236,7 +236,7 @@ impl Message {
 
     /// Returns the substitute for a node that applies everything on arrival, if the message needs one. Such a node counts
     /// acknowledgements of an ordered delta only for a sloppy quorum.
-    fn without_needs(&self) -> Option<Self> {
+    fn without_dependencies(&self) -> Option<Self> {
         match self {
             Message::OrderedDelta(partition, delivery, _, changes) => {
                 Some(delivery.clone().message(*partition, None, changes.clone()))

@@ -352,10 +352,15 @@ impl Delivery {
     /// The delivery of a delta that no node waits for.
     pub(crate) const UNACKNOWLEDGED: Self = Self::Acknowledge(Ticket::NOBODY, AckLevel::Memory);
 
-    /// Returns the message for a delta. One without `needs` is applied on arrival.
-    pub(crate) fn message(self, partition: PartitionId, needs: Option<Residual>, changes: Vec<Change>) -> Message {
-        match (self, needs) {
-            (delivery, Some(needs)) => Message::OrderedDelta(partition, delivery, needs, changes),
+    /// Returns the message for a delta. One without `dependencies` is applied on arrival.
+    pub(crate) fn message(
+        self,
+        partition: PartitionId,
+        dependencies: Option<Residual>,
+        changes: Vec<Change>,
+    ) -> Message {
+        match (self, dependencies) {
+            (delivery, Some(dependencies)) => Message::OrderedDelta(partition, delivery, dependencies, changes),
             (Self::Acknowledge(ticket, level), None) => Message::Delta(ticket, partition, level, changes),
             (Self::AcknowledgeTo(to, ticket, level), None) => Message::DeltaFor(to, ticket, partition, level, changes),
             (Self::Written(ticket, level, written), None) => {
@@ -393,9 +398,9 @@ impl Page {
     }
 
     /// Returns the message for a page whose sender lacks these events.
-    pub(crate) fn message(self, partition: PartitionId, needs: Context) -> Message {
+    pub(crate) fn message(self, partition: PartitionId, dependencies: Context) -> Message {
         match self {
-            page if !needs.is_empty() => Message::PageWithNeeds(partition, page, needs),
+            page if !dependencies.is_empty() => Message::PageWithNeeds(partition, page, dependencies),
             Page::Missing(missing) => Message::Missing(partition, missing),
             Page::Range(range) => Message::Streamed(partition, range),
         }

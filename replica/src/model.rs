@@ -36,8 +36,8 @@
 //! (`partition::expiry::hide`) until a write or a background sweep removes them. A field may also have TTLs of its own, in its
 //! cell (`partition::expiry::field_ttl`).
 
-pub(crate) mod carry;
 pub(crate) mod feed;
+pub(crate) mod folded_sum;
 pub(crate) mod namespace;
 pub(crate) mod patch;
 pub(crate) mod place;

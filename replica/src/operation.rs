@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
-use crate::model::carry::{Run, carry_in};
+use crate::model::folded_sum::{Run, folded_sum_in};
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::quorum::Route;
@@ -171,7 +171,7 @@ impl Observed {
     #[must_use]
     pub fn of(cell: &CellState) -> Self {
         let mut seen = reading::tallies(&cell.live).reset();
-        seen.extend(Run::all(&cell.live).iter().filter_map(Run::observed_carry));
+        seen.extend(Run::all(&cell.live).iter().filter_map(Run::observed_folded_sum));
         Self { context: cell.live.dots().copied().collect(), seen }
     }
 
@@ -179,7 +179,7 @@ impl Observed {
     #[doc(hidden)]
     #[must_use]
     pub fn is_current(&self, cell: &CellState) -> bool {
-        cell.live.iter().all(|(dot, entry)| self.context.contains(dot) || carry_in(entry).is_some())
+        cell.live.iter().all(|(dot, entry)| self.context.contains(dot) || folded_sum_in(entry).is_some())
     }
 }
 

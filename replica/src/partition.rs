@@ -152,8 +152,9 @@ impl Partition {
     /// Returns whether this replica's copy is whole, and has missed nothing that it knows of.
     #[inline]
     pub(crate) fn is_current(&self) -> bool {
-        let is_whole = (self.needs_nothing() || !self.cluster.is_replica) && !self.is_in_step();
-        is_whole && !self.catch_up.has_skipped_layout && !self.catch_up.may_be_stale && !self.has_due_cancellations()
+        let is_whole = (self.has_all_dependencies() || !self.cluster.is_replica) && !self.is_applying_atomically();
+        let may_have_missed_writes = self.catch_up.has_skipped_layout || self.catch_up.may_be_stale;
+        is_whole && !may_have_missed_writes && !self.has_due_cancellations()
     }
 
     pub(crate) fn load(id: PartitionId, me: Actor, limits: Limits, store: &dyn Store) -> Result<Self, StoreError> {
@@ -199,12 +200,12 @@ impl Partition {
         Ok(partition)
     }
 
-    /// A record that does not decode counts as empty. Verification repairs what an unfinished step then leaves behind.
+    /// A record that does not decode counts as empty. Verification repairs what an unfinished atomic apply then leaves behind.
     fn load_waiting(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         let record = txn.get(&record::waiting(self.id))?;
         self.waiting = record.and_then(|record| record::decode(&record).ok()).unwrap_or_default();
         self.is_waiting_dirty = false;
-        self.prune_needs();
+        self.prune_dependencies();
         Ok(())
     }
 
@@ -444,9 +445,9 @@ impl Partition {
         if dot.actor != self.me {
             self.announced.is_current = false;
         } else {
-            if !self.announced.is_current && self.is_eager() {
+            if !self.announced.is_current && self.applies_on_arrival() {
                 // This node may have handed off its previous event.
-                self.add_needs(&causal_order::needs::with_previous_dot(&Context::new(), &dot));
+                self.add_dependencies(&causal_order::dependencies::with_previous_dot(&Context::new(), &dot));
             }
             if let Some(feeds) = &mut self.feeds {
                 feeds.note(place);
@@ -467,7 +468,7 @@ impl Partition {
         if !self.meta.residual.is_empty() {
             self.meta_mut().residual = self.meta.residual.minus(&self.meta.clock);
         }
-        self.prune_needs();
+        self.prune_dependencies();
         self.log.limit_buffers(self.id, |path, place| txn.edit_derived(path, Some(place)));
         match std::mem::take(&mut self.is_waiting_dirty) {
             true if self.waiting == Waiting::default() => txn.remove(&record::waiting(self.id)),

@@ -13,7 +13,7 @@
 //! 'D' p:2 h:6 len:4 key node:16 incarnation:4 counter:8 -> name   the entries of a change feed by their dots
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! 'F' p:2 't'                                     -> u64        the latest term that this node has promised
-//! 'N' p:2                                         -> Waiting    unmet needs, and the transfers that wait; usually absent
+//! 'N' p:2                                         -> Waiting    unmet dependencies, and the transfers that wait; usually absent
 //! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, needs and changes
 //! 'P' p:2 source:16 number:8                      -> Page       a page of a transfer that waits
 //! ```

@@ -37,15 +37,18 @@
 //! ```
 
 mod checks;
+mod clients;
 mod copies;
 mod coverage;
 mod disk;
+mod events;
 mod faults;
 mod layouts;
 mod network;
 mod nodes;
 mod oracle;
 mod other_partitions;
+mod plan;
 mod rng;
 mod scene;
 mod sickness;
@@ -55,10 +58,12 @@ mod trace;
 mod upgrade;
 
 pub use checks::Session;
+pub use clients::Clients;
 #[doc(hidden)]
 pub use coverage::Coverage;
 pub use faults::Fault;
 pub use oracle::Oracle;
+pub use plan::{Outcome, Plan, Sabotage};
 pub use rng::Dice;
 pub use scene::Scene;
 #[doc(hidden)]
@@ -66,7 +71,6 @@ pub use sickness::{Served, Sickness, Visit, run_with_sick_node};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -74,115 +78,16 @@ use uuid::Uuid;
 use crate::sim::checks::{CausalOrderCheck, QuorumCheck};
 use crate::sim::copies::Connections;
 use crate::sim::disk::Disk;
+use crate::sim::events::SimEvent;
 use crate::sim::faults::ActiveFaults;
-use crate::sim::network::{Link, Network, Packet};
+use crate::sim::network::Network;
 use crate::sim::scene::ScenarioState;
 use crate::sim::trace::Trace;
 use crate::{
-    Actor, Answer, BatchSeq, Brief, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core,
-    DEFAULT_REPLICAS, Decisions, Dot, Durability, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member,
-    Members, MemoryStore, NoProcedures, NodeId, Operation, PartitionId, PartitionSet, Procedures, Read, Request,
-    RequestId, TICK_MS, View,
+    Actor, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Context, Core, DEFAULT_REPLICAS, Decisions, Dot,
+    Durability, Incarnation, Member, Members, MemoryStore, NodeId, PartitionId, PartitionSet, Procedures, Request,
+    RequestId, View,
 };
-
-/// The configuration of a simulation run.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The length of the phase with client requests and faults, in virtual milliseconds.
-    pub troubled_ms: u64,
-    /// The time that the cluster then has to converge. Some nodes send only 150 bytes per response, so clients that
-    /// write more than a few dozen cells need a minute.
-    pub calm_ms: u64,
-    /// The initial number of nodes.
-    pub nodes: usize,
-    /// Whether another node joins during the run.
-    pub join: bool,
-    /// Whether nodes commit layouts [automatically](crate::Cluster::with_automatic_layouts).
-    pub automatic: bool,
-    /// Whether operators commit layouts, sometimes concurrently.
-    pub layouts: bool,
-    /// Whether a node's disk is sometimes copied, and the copy started beside the original.
-    pub copies: bool,
-    /// Whether nodes are upgraded and downgraded during the run, so that their capabilities differ.
-    pub upgrades: bool,
-    /// Whether size limits are divided by 1,024, so that clients come near them.
-    pub limits: bool,
-    /// Whether a record is lost from a disk after the cluster has converged.
-    pub rot: bool,
-    /// The number of zones. With several, messages between them take up to 150 ms longer, and most requests have
-    /// [`Locality::Zone`].
-    pub zones: usize,
-    /// The number of replicas.
-    pub replicas: u8,
-    /// A fault scenario to repeat. Random faults are rarer then.
-    pub scene: Option<Scene>,
-    /// A safeguard to disable.
-    pub sabotage: Option<Sabotage>,
-}
-
-impl Plan {
-    /// Returns whether the partition's owners may change.
-    fn has_moves(&self) -> bool {
-        self.join || self.layouts || (self.automatic && self.zones > 1) || self.scene == Some(Scene::Bridge)
-    }
-}
-
-impl Default for Plan {
-    fn default() -> Self {
-        Self {
-            troubled_ms: 12_000,
-            calm_ms: 15_000,
-            nodes: 3,
-            join: false,
-            automatic: false,
-            layouts: false,
-            copies: false,
-            upgrades: false,
-            limits: false,
-            rot: false,
-            zones: 1,
-            replicas: DEFAULT_REPLICAS,
-            scene: None,
-            sabotage: None,
-        }
-    }
-}
-
-/// A deliberately injected bug, to test that the oracle detects it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sabotage {
-    /// A restarted node mints under its old incarnation.
-    SameIncarnation,
-    /// After a crash the clock is newer than the cells.
-    ClockWithoutCells,
-    /// Deltas do not carry what their author had seen.
-    DeltaWithoutPast,
-    /// Writes are acknowledged before they are flushed.
-    AnswerUnflushed,
-    /// Nodes claim to hold what others hold.
-    LyingClocks,
-}
-
-/// The result of a simulation run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
-    /// The violated invariant, if any.
-    pub violation: Option<String>,
-    /// The number of acknowledged events.
-    pub acknowledged: u64,
-    /// The number of stand-ins in the receipts of writes.
-    pub stood_in: u64,
-    /// The number of messages delivered.
-    pub delivered: u64,
-    /// The number of majority reads that were checked against earlier majority writes.
-    pub compared: u64,
-    /// The number of [jobs](crate::Job) whose results were committed.
-    pub jobs: u64,
-    /// The number of injected faults of each kind.
-    pub faults: BTreeMap<Fault, u64>,
-    /// A hash of all events, messages, batches and answers, in order.
-    pub trace: u64,
-}
 
 /// The partition of the clients: with four nodes, one that the joining node comes to own.
 const PARTITION: u16 = 3;
@@ -199,62 +104,6 @@ struct Boot {
     /// The machine's index in `World::nodes`.
     node: usize,
     id: u32,
-}
-
-/// An event in the queue. Nodes are given by their indexes. The trace depends on the order of the variants.
-#[derive(Debug)]
-enum SimEvent {
-    Arrive(Link, Packet),
-    Tick(Boot),
-    Heartbeat(Boot),
-    /// The batches up to this one are synced.
-    Sync(Boot, BatchSeq),
-    /// A job's thread is done.
-    JobDone(Boot, Box<JobResult>),
-    /// A client's request, and the number of further ones in its pipeline. They have the next ids.
-    Request(usize, RequestId, u64),
-    /// A slow node has handled one event.
-    Wake(usize),
-    Restart(usize),
-    /// A joining node looks for a member of the cluster.
-    Discover(Boot),
-    Client,
-    Fault,
-    ClearFaults(usize),
-    /// The scenario continues at this step.
-    Scene(usize),
-    Heal,
-    Join,
-    Layout,
-    Rot,
-    Copy,
-    StopTwin,
-    Upgrade,
-    SetMetadata,
-    /// Work of a node's core is due between two ticks.
-    Due(Boot),
-    Ping(Boot),
-    Sicken,
-    Recover,
-    /// The time for a request to one of the [other partitions](other_partitions).
-    OtherClient,
-    OtherRequest(usize, RequestId, Box<Request>),
-}
-
-impl SimEvent {
-    /// The node that handles this event, if any.
-    fn node(&self) -> Option<usize> {
-        match self {
-            Self::Arrive((_, node), _) | Self::Request(node, ..) | Self::OtherRequest(node, ..) => Some(*node),
-            Self::Tick(boot)
-            | Self::Due(boot)
-            | Self::Ping(boot)
-            | Self::Heartbeat(boot)
-            | Self::Sync(boot, _)
-            | Self::JobDone(boot, _) => Some(boot.node),
-            _ => None,
-        }
-    }
 }
 
 struct Node {
@@ -306,40 +155,6 @@ impl Node {
     /// Its view of the cluster, if it is running.
     fn view(&self) -> Option<&View> {
         self.process.as_ref().map(|(_, cluster)| &**cluster.view())
-    }
-}
-
-/// The workload of a simulation run.
-pub trait Clients {
-    /// Returns the next request, which will have this id. It must use `partition`, whatever its key.
-    fn next(&mut self, id: RequestId, dice: &mut Dice, partition: PartitionId) -> Request;
-
-    /// Handles the answer to a request. A request whose coordinator is lost is never answered.
-    fn answered(&mut self, id: RequestId, dice: &mut Dice, request: &Request, answer: &Answer);
-
-    /// Returns whether a request is [submitted](crate::Turn::submit). If it then ends with a [`Brief`], the simulator checks
-    /// that, and [`Clients::answered`] is not called.
-    fn takes_brief(&self, _id: RequestId) -> bool {
-        false
-    }
-
-    /// Checks the owners' final contents, and describes any violation. The oracle has already checked that no write was
-    /// lost or resurrected.
-    fn judge(&mut self, owners: &[Contents]) -> Option<String>;
-
-    /// Returns the procedures that execute the workload's [`Write::Call`](crate::Write::Call)s.
-    fn procedures(&self) -> Arc<dyn Procedures> {
-        Arc::new(NoProcedures)
-    }
-
-    /// Returns the prefixes of the keys that have a [change feed](Core::set_feeds).
-    fn feeds(&self) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
-
-    /// Returns the number of further partitions on each node. The simulator sends its own requests to those.
-    fn other_partitions(&self) -> u8 {
-        0
     }
 }
 
@@ -512,17 +327,6 @@ impl<'c> World<'c> {
         });
     }
 
-    fn schedule(&mut self, time_ms: u64, event: SimEvent) {
-        self.last_event_seq += 1;
-        self.event_queue.insert((time_ms, self.last_event_seq), event);
-    }
-
-    /// Schedules an event after a random delay.
-    fn schedule_in(&mut self, delay_ms: Range<u64>, event: SimEvent) {
-        let time_ms = self.now_ms + self.rng.between(delay_ms.start, delay_ms.end);
-        self.schedule(time_ms, event);
-    }
-
     fn boot(&self, node: usize) -> Boot {
         Boot { node, id: self.nodes[node].boot_id }
     }
@@ -531,192 +335,6 @@ impl<'c> World<'c> {
     fn owners_in(&self, view: &View) -> Vec<usize> {
         let serving = &view.replicas(partition()).serving;
         (0..self.nodes.len()).filter(|n| serving.contains(&self.nodes[*n].id)).collect()
-    }
-
-    fn run_events(&mut self) {
-        let end = self.plan.troubled_ms + self.plan.calm_ms;
-        while let Some(((time, _), event)) = self.event_queue.pop_first() {
-            // A key that expires near the end causes an event, which also needs time to become stable. So does the end of a
-            // transfer, which the nodes' retractions make longer than the clients' cells alone would.
-            let quiet_at = (self.last_progress_ms + CONVERGENCE_MS).min(end + self.plan.calm_ms);
-            if time > end.max(quiet_at) || self.violation.is_some() {
-                break;
-            }
-            self.now_ms = time;
-            self.trace.add_event(time, &event);
-            self.dispatch(event);
-        }
-    }
-
-    /// Handles an event, or queues it if its node is busy.
-    fn dispatch(&mut self, event: SimEvent) {
-        match event.node() {
-            Some(node) if self.is_busy(node) => self.nodes[node].queued_events.push_back(event),
-            Some(node) => {
-                self.handle(event);
-                self.simulate_slowness(node);
-            }
-            None => self.handle(event),
-        }
-    }
-
-    fn is_busy(&self, n: usize) -> bool {
-        self.nodes[n].busy_until_ms > self.now_ms || !self.nodes[n].queued_events.is_empty()
-    }
-
-    /// A slow node does nothing else for a while.
-    fn simulate_slowness(&mut self, n: usize) {
-        let step_ms = self.nodes[n].faults.event_delay_ms;
-        if step_ms > 0 && self.nodes[n].process.is_some() {
-            let until = self.now_ms + self.rng.between(step_ms / 2, step_ms * 2).max(1);
-            self.nodes[n].busy_until_ms = until;
-            self.count(Fault::SlowStep);
-            self.schedule(until, SimEvent::Wake(n));
-        }
-    }
-
-    fn wake(&mut self, n: usize) {
-        while self.nodes[n].busy_until_ms <= self.now_ms
-            && let Some(event) = self.nodes[n].queued_events.pop_front()
-        {
-            self.handle(event);
-            self.simulate_slowness(n);
-        }
-    }
-
-    fn handle(&mut self, event: SimEvent) {
-        match event {
-            SimEvent::Arrive((from, to), packet) => self.arrive(from, to, packet),
-            SimEvent::Tick(boot)
-            | SimEvent::Due(boot)
-            | SimEvent::Ping(boot)
-            | SimEvent::Heartbeat(boot)
-            | SimEvent::Sync(boot, _)
-            | SimEvent::JobDone(boot, _)
-                if self.nodes[boot.node].boot_id != boot.id => {}
-            SimEvent::Tick(boot) => {
-                self.core_event(boot.node, Event::Tick);
-                if self.rng.percent(60) {
-                    self.advance_checkpoint(boot.node);
-                }
-                self.schedule(self.now_ms + TICK_MS, SimEvent::Tick(boot));
-            }
-            SimEvent::Due(boot) => {
-                self.nodes[boot.node].is_due_scheduled = false;
-                self.core_event(boot.node, Event::Due);
-            }
-            SimEvent::Heartbeat(boot) => {
-                self.on_cluster(boot.node, Cluster::tick);
-                self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat(boot));
-            }
-            SimEvent::Ping(boot) => self.ping(boot),
-            SimEvent::Sicken => self.sicken(),
-            SimEvent::Recover => self.recover(),
-            SimEvent::Sync(boot, upto) => self.sync(boot.node, upto),
-            SimEvent::JobDone(boot, result) => self.finish_job(boot.node, *result),
-            SimEvent::Wake(node) => self.wake(node),
-            SimEvent::Request(node, first, more) => self.handle_pipeline(node, first, more),
-            SimEvent::Restart(node) => self.start(node),
-            SimEvent::Discover(boot) => self.discover(boot),
-            SimEvent::Client => self.send_request(),
-            SimEvent::OtherClient => self.send_other_request(),
-            SimEvent::OtherRequest(node, id, request) => self.core_event(node, Event::Client(id, *request)),
-            SimEvent::Fault => self.inject_fault(),
-            SimEvent::ClearFaults(node) => self.nodes[node].clear_faults(),
-            SimEvent::Scene(step) => self.run_scenario(step),
-            SimEvent::Heal => self.heal(),
-            SimEvent::Layout => self.change_layout(),
-            SimEvent::Rot => self.corrupt_record(),
-            SimEvent::Copy => self.copy_node(),
-            SimEvent::Upgrade => self.upgrade(),
-            SimEvent::SetMetadata => self.set_metadata(),
-            SimEvent::StopTwin => self.stop_twin(),
-            SimEvent::Join => self.add_node(self.nodes.len(), unjoined_members()),
-        }
-    }
-
-    fn send_request(&mut self) {
-        if self.now_ms >= self.plan.troubled_ms {
-            return;
-        }
-        let more = if self.rng.percent(10) { self.rng.between(1, 5) } else { 0 };
-        self.schedule_in(1..80 * (1 + more), SimEvent::Client);
-        if self.scenario.are_clients_paused {
-            return;
-        }
-        let first = RequestId(self.last_request_id + 1);
-        for _ in 0..=more {
-            self.last_request_id += 1;
-            let id = RequestId(self.last_request_id);
-            let mut request = self.clients.next(id, &mut self.rng, partition());
-            if self.plan.zones > 1 && self.sick.is_none() && self.rng.percent(70) {
-                request.quorum.locality = Locality::Zone;
-            }
-            self.quorum_check.on_request(id, &request);
-            self.pending_requests.insert(id, request);
-        }
-        let node = self.rng.below(self.nodes.len());
-        self.note_sent(node, first.0..=first.0 + more);
-        self.schedule(self.now_ms, SimEvent::Request(node, first, more));
-    }
-
-    /// Hands a pipeline to a node in one turn. The check of a removal of all keys needs one turn for each request.
-    fn handle_pipeline(&mut self, node: usize, first: RequestId, more: u64) {
-        let ids = (first.0..=first.0 + more).map(RequestId);
-        let requests: Vec<_> = ids.filter_map(|id| Some((id, self.pending_requests.get(&id)?.clone()))).collect();
-        let may_clear = self.may_clear(node) || requests.iter().any(|(_, request)| nodes::clears(request));
-        if !may_clear && first.0.is_multiple_of(4) {
-            (self.dots_known_before_clear, self.arriving_dots) = Default::default();
-            self.probe(node, first.0.is_multiple_of(8));
-        }
-        let events = requests.into_iter().map(|(id, request)| Event::Client(id, request));
-        if may_clear || more == 0 {
-            events.for_each(|event| self.core_event(node, event));
-        } else {
-            (self.dots_known_before_clear, self.arriving_dots) = Default::default();
-            self.core_turn(node, events);
-        }
-    }
-
-    fn on_brief(&mut self, id: RequestId, brief: &Brief) {
-        let Some(request) = self.pending_requests.remove(&id) else { return };
-        match (&request.operation, brief.last_event) {
-            // The other events of the write are in the same batch as its last.
-            (Operation::Write(_), Some(last_event)) => {
-                self.outcome.acknowledged += 1;
-                self.oracle.acknowledged(&Context::from_iter([last_event]));
-            }
-            (Operation::Read(Read::Cells(cells)), None) => {
-                if let Some(value) = &brief.bytes {
-                    self.oracle.shown_value(&(request.key.clone(), cells[0].clone()), value);
-                }
-            }
-            _ => self.violation = Some(format!("{request:?} has ended with {brief:?}")),
-        }
-    }
-
-    fn on_answer(&mut self, id: RequestId, answer: Answer) {
-        let Some(request) = self.pending_requests.remove(&id) else { return };
-        self.nodes.iter_mut().for_each(|node| _ = node.pending_clears.remove(&id));
-        self.note_answered(id, &answer);
-        self.clients.answered(id, &mut self.rng, &request, &answer);
-        match answer {
-            Answer::Written(written) => {
-                self.outcome.acknowledged += written.own.context.len();
-                self.check_receipt(&written);
-                self.oracle.acknowledged(&written.own.context);
-                self.quorum_check.on_write(id, &written.own.context);
-            }
-            Answer::Found(found) => {
-                self.oracle.shown(&found.cells);
-                if !self.plan.has_moves() {
-                    self.oracle.check_concurrent(&found.cells);
-                }
-                let missed = self.check_read(id, &request, &found);
-                self.violation = self.violation.take().or(missed).or_else(|| self.check_whole_read(&request, &found));
-            }
-            _ => {}
-        }
     }
 }
 

@@ -98,7 +98,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "write/clear expiry/hide write/increment",
             "records/cursor integrity/damaged expiry/key_index write/pending write/remove_by_prefix write/elision",
             "indexes/conflicts indexes/feeds records/open records/walk",
-            "records/actor_table_recovery anti_entropy/lag records/large_value anti_entropy/log compaction/residuals records/meta records/meter causal_order/needs write/notes anti_entropy/page_size indexes/ranks calls/reach records/replay compaction/incarnations share compaction/stability write/target causal_order/waiting indexes/watches",
+            "records/actor_table_recovery anti_entropy/lag records/large_value anti_entropy/log compaction/residuals records/meta records/meter causal_order/dependencies write/notes anti_entropy/page_size indexes/ranks calls/reach records/replay compaction/incarnations share compaction/stability write/target causal_order/waiting indexes/watches",
         ],
     ),
     (

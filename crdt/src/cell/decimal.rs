@@ -65,8 +65,12 @@ impl Decimal {
     /// the fraction's magnitude is 1 or more.
     #[must_use]
     pub fn from_parts(whole: i64, part: i64) -> Option<Self> {
-        let is_one = i128::from(part).abs() < ONE && (whole == 0 || part == 0 || (whole < 0) == (part < 0));
-        is_one.then_some(Self { whole, part })
+        let is_fraction = i128::from(part).abs() < ONE;
+        let have_opposite_signs = whole.signum() * part.signum() < 0;
+        if !is_fraction || have_opposite_signs {
+            return None;
+        }
+        Some(Self { whole, part })
     }
 
     /// Returns the nearest float.

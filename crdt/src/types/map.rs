@@ -75,7 +75,7 @@ impl<K, S> AwMap<K, S> {
     }
 
     fn packed(&self) -> Option<&Packed<K, S>> {
-        self.packed.as_deref().filter(|_| packed::IS_ENABLED)
+        if packed::IS_ENABLED { self.packed.as_deref() } else { None }
     }
 
     /// Returns the entries that are not packed: in a delta, all that it touches.
@@ -217,7 +217,10 @@ impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, AwMap<K, S>> {
     pub(crate) fn into_at(self, key: K) -> Edit<'e, S> {
         let AwMap { entries, unpacked, .. } = self.delta;
         let plain = self.base.and_then(|map| map.entries.get(&key));
-        *unpacked = self.base.filter(|_| plain.is_none()).and_then(|map| map.packed()?.get(&key)).map(Box::new);
+        *unpacked = match plain {
+            Some(_) => None,
+            None => self.base.and_then(|map| map.packed()?.get(&key)).map(Box::new),
+        };
         Edit {
             base: plain.or(unpacked.as_deref()),
             delta: entries.touch(key),

@@ -131,11 +131,15 @@ impl AntiEntropy<'_> {
             }
             // A node that is not a replica receives no further writes.
             let is_covered = if is_owner { peer.clock == *copy.clock() } else { peer.clock.has_all_of(copy.clock()) };
-            is_covered
-                && peer.placement_digest == placement
-                && (peer.is_serving || !replicas.serving.contains(node))
-                && (peer.sees_me_as_replica || !is_owner)
-                && (peer.has_fresh_report || !needs_peer_clocks)
+            if !is_covered || peer.placement_digest != placement {
+                return false;
+            }
+            let disagrees_on_its_role = replicas.serving.contains(node) && !peer.is_serving;
+            let disagrees_on_my_role = is_owner && !peer.sees_me_as_replica;
+            if disagrees_on_its_role || disagrees_on_my_role {
+                return false;
+            }
+            peer.has_fresh_report || !needs_peer_clocks
         };
 
         let is_reachable_peer = |node: &NodeId| *node != self.local.me.node && view.alive.contains(node);

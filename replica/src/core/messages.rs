@@ -29,7 +29,7 @@ impl Core {
         }
         // An acknowledgement names no events.
         let is_ack = matches!(message, Message::DeltaHeld(..) | Message::HeldUnder(..) | Message::FetchedSame(..));
-        if let Some(copy) = self.local.partitions.get(partition).filter(|_| !is_ack) {
+        if !is_ack && let Some(copy) = self.local.partitions.get(partition) {
             // The peer may now learn of any event here.
             copy.mark_observed();
             if message.exceeds(&copy.last_event()) {
@@ -79,8 +79,8 @@ impl Core {
             }
             Message::Forwarded(ticket, _, answer) => self.coordinator().on_forwarded(turn, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.coordinator().on_forwarded(turn, by, ticket, answer),
-            Message::OrderedDelta(_, delivery, needs, changes) => {
-                self.receiver().on_delta(turn, from, partition, delivery, Some(needs), changes);
+            Message::OrderedDelta(_, delivery, dependencies, changes) => {
+                self.receiver().on_delta(turn, from, partition, delivery, Some(dependencies), changes);
             }
             Message::Delta(ticket, _, level, changes) => {
                 self.receiver().on_delta(turn, from, partition, Delivery::Acknowledge(ticket, level), None, changes);
@@ -158,7 +158,9 @@ impl Core {
             Message::Missing(_, missing) => {
                 self.receiver().on_page(turn, from, partition, Page::Missing(missing), &Context::new())
             }
-            Message::PageWithNeeds(_, page, needs) => self.receiver().on_page(turn, from, partition, page, &needs),
+            Message::PageWithNeeds(_, page, dependencies) => {
+                self.receiver().on_page(turn, from, partition, page, &dependencies)
+            }
             Message::MustStream(partition) => self.anti_entropy().on_must_stream(turn, from, partition),
             Message::Stream(partition, after) => self.anti_entropy().on_stream(turn, from, partition, after),
             Message::Unreadable(partition) => self.anti_entropy().on_unreadable(from, partition),

@@ -120,7 +120,8 @@ impl Core {
             // The reply asks for none in return, which ends the exchange.
             self.local.send_clock(turn, &view, partition, from, false);
         }
-        if is_behind && is_idle && !waits_for_relay && view.replicas(partition).contains(self.local.me.node) {
+        let may_pull = is_idle && !waits_for_relay && view.replicas(partition).contains(self.local.me.node);
+        if is_behind && may_pull {
             self.local.pull(turn, partition, from);
         }
 

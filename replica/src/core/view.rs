@@ -79,9 +79,9 @@ impl Core {
             if let Some(copy) = self.local.partitions.get_mut(partition) {
                 let is_serving = serves && !self.local.partitions_to_bootstrap.contains(&partition);
                 copy.update_min_copies(view, is_serving, has_skipped);
-                copy.catch_up.is_eager |= !is_serving;
+                copy.catch_up.applies_on_arrival |= !is_serving;
                 if is_serving && !were.is_some_and(|were| were.serving.contains(&me)) {
-                    copy.try_end_eager();
+                    copy.stop_applying_on_arrival();
                 }
                 if copy.has_waiting() {
                     self.receiver.mark_ready(partition);

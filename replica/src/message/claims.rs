@@ -132,19 +132,19 @@ impl Message {
                 };
                 limit.is_before_context(&comparison.clock) || states.iter().any(|key| limit.is_before_key(key))
             }
-            Message::OrderedDelta(_, _, needs, changes) => {
-                limit.is_before_context(needs) || changes.iter().any(|change| limit.is_before_change(change))
+            Message::OrderedDelta(_, _, dependencies, changes) => {
+                limit.is_before_context(dependencies) || changes.iter().any(|change| limit.is_before_change(change))
             }
-            Message::Surveyed(.., answer) => answer.deltas().iter().any(|(needs, changes)| {
-                limit.is_before_context(needs) || changes.iter().any(|change| limit.is_before_change(change))
+            Message::Surveyed(.., answer) => answer.deltas().iter().any(|(dependencies, changes)| {
+                limit.is_before_context(dependencies) || changes.iter().any(|change| limit.is_before_change(change))
             }),
             Message::Missing(_, missing) => limit.is_before_missing(missing),
             Message::Streamed(_, range) => limit.is_before_range(range),
-            Message::PageWithNeeds(_, Page::Missing(missing), needs) => {
-                limit.is_before_context(needs) || limit.is_before_missing(missing)
+            Message::PageWithNeeds(_, Page::Missing(missing), dependencies) => {
+                limit.is_before_context(dependencies) || limit.is_before_missing(missing)
             }
-            Message::PageWithNeeds(_, Page::Range(range), needs) => {
-                limit.is_before_context(needs) || limit.is_before_range(range)
+            Message::PageWithNeeds(_, Page::Range(range), dependencies) => {
+                limit.is_before_context(dependencies) || limit.is_before_range(range)
             }
             // Its items are checked one by one.
             Message::Bundle(_) => false,

@@ -11,7 +11,7 @@ use crate::vector_clock::Context;
 pub enum SurveyAnswer {
     /// The member has no wanted delta to send. These are the events that it has applied, is applying or holds.
     Stored(Context),
-    /// Held deltas with wanted events, each paired with its needs. The member may have more, so it must be asked again.
+    /// Held deltas with wanted events, each paired with its dependencies. The member may have more, so it must be asked again.
     Deltas(Vec<(Context, Vec<Change>)>),
 }
 

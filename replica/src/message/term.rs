@@ -51,5 +51,5 @@ pub(crate) struct Ballot {
     pub(crate) ticket: Ticket,
     pub(crate) promise: Ticket,
     /// The events that the voter must have on disk.
-    pub(crate) needs: Context,
+    pub(crate) dependencies: Context,
 }

@@ -157,7 +157,7 @@ impl BundlePacker {
         ticket: Ticket,
         recipient: Recipient<&Outcome>,
         delta: &mut DeltaPacker,
-        needs: &Residual,
+        dependencies: &Residual,
     ) {
         let kind = match recipient {
             Recipient::AcksToSender => Kind::Delta,
@@ -178,7 +178,7 @@ impl BundlePacker {
                     packer.seen(&outcome.counter_runs, Totals::Fractional);
                 }
             }
-            packer.context(needs);
+            packer.context(dependencies);
             packer.last_counter = 0;
             packer.dot(&first);
             packer.bytes.extend_from_slice(&delta.changes);
@@ -369,7 +369,7 @@ impl Bundle {
 pub(crate) struct Delta<'b> {
     pub(crate) recipient: Recipient<Outcome>,
     /// `None` if there are none.
-    pub(crate) needs: Option<Box<Context>>,
+    pub(crate) dependencies: Option<Box<Context>>,
     pub(crate) changes: DeltaReader<'b>,
 }
 
@@ -408,8 +408,8 @@ impl<'b> Item<'b> {
             }
             _ => Recipient::AcksToSender,
         };
-        let (needs, changes) = body.delta()?;
-        Ok(Delta { recipient, needs, changes })
+        let (dependencies, changes) = body.delta()?;
+        Ok(Delta { recipient, dependencies, changes })
     }
 
     /// Returns the key and the digest of a forwarded read or a check.
@@ -480,7 +480,7 @@ impl<'b> Item<'b> {
                 Message::Fetch(ticket, partition, key_and_digest()?.0.into(), Read::Cells(Vec::new()), NO_DIGEST)
             }
             _ => {
-                let Delta { recipient, needs, changes } = self.delta(actors)?;
+                let Delta { recipient, dependencies, changes } = self.delta(actors)?;
                 let changes = changes.into_changes()?;
                 let delivery = match recipient {
                     Recipient::AcksToSender => Delivery::Acknowledge(ticket, AckLevel::Memory),
@@ -494,8 +494,8 @@ impl<'b> Item<'b> {
                         Delivery::Written(ticket, AckLevel::Memory, Box::new(written))
                     }
                 };
-                let needs = needs.map_or_else(Residual::default, |needs| (*needs).into());
-                Message::OrderedDelta(partition, delivery, needs, changes)
+                let dependencies = dependencies.map_or_else(Residual::default, |dependencies| (*dependencies).into());
+                Message::OrderedDelta(partition, delivery, dependencies, changes)
             }
         })
     }

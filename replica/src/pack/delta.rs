@@ -158,10 +158,10 @@ pub(crate) struct DeltaReader<'b> {
 }
 
 impl<'b> Unpacker<'b> {
-    /// Reads the start of a delta, and returns its needs and its changes.
+    /// Reads the start of a delta, and returns its dependencies and its changes.
     #[inline]
     pub(super) fn delta(mut self) -> Result<(Option<Box<Context>>, DeltaReader<'b>), StoreError> {
-        let needs = match self.remaining {
+        let dependencies = match self.remaining {
             [0, rest @ ..] => {
                 self.remaining = rest;
                 None
@@ -173,7 +173,7 @@ impl<'b> Unpacker<'b> {
         if self.is_at_end() {
             return Err(damaged("a delta has no changes"));
         }
-        Ok((needs, DeltaReader { actors: self.actors, rest: self.remaining, next }))
+        Ok((dependencies, DeltaReader { actors: self.actors, rest: self.remaining, next }))
     }
 
     #[inline(always)]

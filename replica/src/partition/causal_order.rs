@@ -1,8 +1,8 @@
 //! The events of other replicas: [`merge`] applies them, and the rest keeps them [`waiting`] until their causes have arrived.
 
+pub(super) mod dependencies;
 mod held;
 pub(super) mod lost_events;
 pub(super) mod merge;
-pub(super) mod needs;
 mod transfer;
 pub(super) mod waiting;

@@ -142,7 +142,9 @@ impl Partition {
             open.restore_value();
         }
         let has_due_fields = self.has_due_fields(txn, &open, now_ms)?;
-        if !open.record.has_ttl && !has_due_fields && (read.is_value_only() || *read == Read::Summary) {
+        let may_have_expired = open.record.has_ttl || has_due_fields;
+        let reads_no_cell = read.is_value_only() || *read == Read::Summary;
+        if reads_no_cell && !may_have_expired {
             let KeyRecord { live_cells_by_kind: counts, value, .. } = open.record;
             let is_present = reading::is_present(&value.live);
             let is_wanted = read.is_value_only() && !value.is_empty();

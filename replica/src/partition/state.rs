@@ -84,8 +84,8 @@ pub(crate) struct CatchUp {
     /// replicas. Zone-local requests check this instead while no majority is reachable.
     pub(crate) resumed_at_ms: Option<u64>,
     /// Whether this replica applies pieces on arrival: while it bootstraps, or if too many deltas have waited.
-    pub(crate) is_eager: bool,
-    /// Whether the needs of a transfer may have been met since they were last checked.
+    pub(crate) applies_on_arrival: bool,
+    /// Whether the dependencies of a transfer may have been met since they were last checked.
     pub(crate) may_close_transfer: bool,
     /// Whether this node missed a partition assignment under which others may have taken writes. If so, it catches up
     /// before it serves reads.

@@ -197,8 +197,7 @@ pub fn number<A: Actor>(cell: &Cell<A>) -> Option<f64> {
 }
 
 fn only<A: Actor>(cell: &Cell<A>) -> Option<(&Dot<A>, &Entry<A>)> {
-    let mut live = cell.iter();
-    live.next().filter(|_| live.len() == 0)
+    if cell.len() == 1 { cell.iter().next() } else { None }
 }
 
 /// Returns the greatest clock reading in the cell.

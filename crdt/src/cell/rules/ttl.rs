@@ -61,7 +61,8 @@ impl<A: Actor> Ttls<A> {
                 Limit { ms, written: entry.at }
             });
             if Label::all(dot, entry).next().is_none() {
-                (ttls.unlabelled, ttls.key) = (ttls.unlabelled.max(limit), ttls.key.max(limit));
+                ttls.unlabelled = ttls.unlabelled.max(limit);
+                ttls.key = ttls.key.max(limit);
             }
             for label in Label::all(dot, entry) {
                 match label {
@@ -152,7 +153,8 @@ impl<A: Actor> Ttls<A> {
     #[must_use]
     pub fn shown_ms(&self, string: &Cell<A>, now_ms: u64) -> Option<u64> {
         let winner = match string.len() {
-            0 | 1 => string.dots().next().filter(|_| reading::is_present(string)),
+            0 | 1 if !reading::is_present(string) => None,
+            0 | 1 => string.dots().next(),
             _ => reading::siblings(string).first().map(|winner| winner.dot),
         };
         winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)

@@ -98,7 +98,7 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     pub(crate) fn clear_except(&mut self, stays: impl Fn(&[Seen<A>]) -> bool) -> Result<(), Error<A>> {
         let mut place = self.field(|counter| &counter.live, |counter| &mut counter.live);
         Contribution::check_seen(&place)?;
-        let reset = Contribution::cleared(place.live()).filter(|_| !place.session.is_erasing);
+        let reset = if place.session.is_erasing { None } else { Contribution::cleared(place.live()) };
         let new = reset.map(|reset| place.mint(|_| reset)).transpose()?;
         place.discard(|dot, entry| Some(dot) != new.as_ref() && !label_in(entry).is_some_and(&stays));
         Ok(())
@@ -190,12 +190,12 @@ impl<A: Actor> Counter<A> {
             rebase.kept.borrow_mut().extend(continued.map(|(dot, _)| dot.clone()));
             delta.live.retain(|other, _| *other != new);
             let is_known = base.is_some() || in_theirs.is_empty() || rebase.new_name(&run).is_some();
-            match tally.total.checked_sub(base.unwrap_or_default().total).filter(|_| is_known) {
-                Some(total) => {
+            match tally.total.checked_sub(base.unwrap_or_default().total) {
+                Some(total) if is_known => {
                     let tally = Tally { run: new.counter, total, reset: Mark::default() };
                     delta.live.insert(new, Contribution::Tally(tally));
                 }
-                None => uncounted = Some(new),
+                _ => uncounted = Some(new),
             }
         }
         (delta, uncounted)

@@ -133,7 +133,10 @@ impl<K: Ord + Clone, S: DotStore> Packed<K, S> {
 
     /// Removes an entry and returns its store.
     pub(super) fn take(this: &mut Option<Box<Self>>, key: &K) -> Option<S> {
-        let packed = this.as_mut().filter(|_| IS_ENABLED)?;
+        if !IS_ENABLED {
+            return None;
+        }
+        let packed = this.as_mut()?;
         let (first, chunk) = packed.chunks.range_mut(..=key).next_back()?;
         let at = chunk.keys.binary_search(key).ok()?;
         let (record, range) = chunk.records().nth(at)?;

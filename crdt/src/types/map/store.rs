@@ -137,7 +137,9 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
             return self.part(&removal.dots);
         }
         let mut removed = self.entries.removed_by(&delta.entries, removal);
-        if let Some(packed) = self.packed().filter(|_| removal.includes_hidden()) {
+        if removal.includes_hidden()
+            && let Some(packed) = self.packed()
+        {
             for (key, part) in delta.entries.iter() {
                 packed.get(key).into_iter().for_each(|it| *removed.touch(key.clone()) = it.removed_by(part, removal));
             }

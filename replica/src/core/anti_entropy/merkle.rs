@@ -77,14 +77,17 @@ impl AntiEntropy<'_> {
                 })
         };
         // An unreachable node may know of a removal that no other node has.
-        view.members.current().all(|(node, _)| view.alive.contains(node))
-            && view.coordinator(partition) == Some(self.local.me.node)
-            && replicas.filling.is_empty()
-            && replicas.former.is_empty()
-            && replicas.serving.iter().all(has_clock)
-            && copy.stand_ins_with_data().next().is_none()
-            && self.local.can_be_read_now(partition)
-            && !self.local.needs_incarnation
+        let is_everyone_reachable = view.members.current().all(|(node, _)| view.alive.contains(node));
+        if !is_everyone_reachable || view.coordinator(partition) != Some(self.local.me.node) {
+            return false;
+        }
+        let has_fixed_owners = replicas.filling.is_empty() && replicas.former.is_empty();
+        let has_hinted_writes = copy.stand_ins_with_data().next().is_some();
+        if !has_fixed_owners || has_hinted_writes {
+            return false;
+        }
+        let can_write = self.local.can_be_read_now(partition) && !self.local.needs_incarnation;
+        can_write && replicas.serving.iter().all(has_clock)
     }
 
     pub(in crate::core) fn on_verify(
@@ -123,10 +126,14 @@ impl AntiEntropy<'_> {
                 copy.record_mismatch(from, &node_digests, ticket);
                 let suspected = copy.differing_tree_nodes(from, MISMATCHES_TO_REPAIR);
                 // Descend only into differences that have persisted.
-                copy.tree().filter(|_| !suspected.is_empty()).map(|tree| {
-                    let differing = suspected.into_iter().take(ITEMS_PER_STEP);
-                    Compared::Leaves(differing.map(|node| (node as u16, tree.leaves_of(node).to_vec())).collect())
-                })
+                match copy.tree() {
+                    Some(tree) if !suspected.is_empty() => {
+                        let differing = suspected.into_iter().take(ITEMS_PER_STEP);
+                        let leaves = differing.map(|node| (node as u16, tree.leaves_of(node).to_vec()));
+                        Some(Compared::Leaves(leaves.collect()))
+                    }
+                    _ => None,
+                }
             }
             Compared::Leaves(nodes) => {
                 let leaves = differing_leaves(copy, &nodes);

@@ -130,8 +130,9 @@ impl AntiEntropy<'_> {
 
     /// Sends a page once the partition's state is on disk. The receiver's writes may wait for it, so the flush is urgent.
     pub(super) fn send_page(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, to: NodeId, page: Page) {
-        let needs = self.local.partitions.get(partition).map(Partition::own_needs).unwrap_or_default();
+        let dependencies =
+            self.local.partitions.get(partition).map(Partition::missing_dependencies).unwrap_or_default();
         self.local.request_flush(partition);
-        self.local.emit_when_on_disk(turn, partition, Action::Send(to, page.message(partition, needs)));
+        self.local.emit_when_on_disk(turn, partition, Action::Send(to, page.message(partition, dependencies)));
     }
 }

@@ -12,8 +12,11 @@ impl AntiEntropy<'_> {
         let is_behind_relay = view.has_zones()
             && view.is_remote(from)
             && view.relay(partition, view.zone(view.me)).is_some_and(|relay| relay != view.me);
-        let copy = self.local.partitions.get(partition).filter(|_| is_behind_relay);
-        copy.is_some_and(|copy| copy.peers.get(&from).is_none_or(|peer| copy.clock().has_all_of(&peer.clock)))
+        if !is_behind_relay {
+            return false;
+        }
+        let Some(copy) = self.local.partitions.get(partition) else { return false };
+        copy.peers.get(&from).is_none_or(|peer| copy.clock().has_all_of(&peer.clock))
     }
 
     /// Notifies this zone's replicas that events have arrived from another.

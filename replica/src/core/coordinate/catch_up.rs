@@ -12,7 +12,7 @@ const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
 impl Coordinator<'_> {
     /// Asks all reachable holders for their clocks, which starts a pull from any that is ahead.
     pub(super) fn request_peer_clocks(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
-        if self.local.is_in_step(partition) {
+        if self.local.is_applying_atomically(partition) {
             return;
         }
         let Some(view) = self.local.view.clone() else { return };

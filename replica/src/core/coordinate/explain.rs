@@ -55,13 +55,12 @@ impl Coordinator<'_> {
         let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
         self.state.pending_requests.insert(ticket, task.into_pending(turn, awaited));
-        match self
-            .local
-            .awaited_batch(WaitFor::OnDisk(self.local.last_batch_of(partition)))
-            .filter(|_| ack_level == AckLevel::Disk)
-        {
-            Some(seq) => self.local.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
-            None => self.on_inspected(turn, self.local.me.node, ticket, own),
+        let unsynced_batch = self.local.awaited_batch(WaitFor::OnDisk(self.local.last_batch_of(partition)));
+        match unsynced_batch {
+            Some(seq) if ack_level == AckLevel::Disk => {
+                self.local.defer(seq, Deferred::OwnReport(ticket, Box::new(own)))
+            }
+            _ => self.on_inspected(turn, self.local.me.node, ticket, own),
         }
     }
 

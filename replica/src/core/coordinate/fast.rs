@@ -97,11 +97,18 @@ impl Coordinator<'_> {
     /// Returns whether this owner's copy can take a request now, and no old route holds requests back.
     #[inline]
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
-        self.takes_requests()
-            && !self.local.jobs.is_busy(partition)
-            && !self.local.partitions_to_bootstrap.contains(&partition)
-            && self.local.partitions.get(partition).is_some_and(Partition::is_current)
-            && (self.state.old_routes.is_empty() || !self.state.old_routes.contains_key(&partition.into()))
+        if !self.takes_requests() || self.local.jobs.is_busy(partition) {
+            return false;
+        }
+        if self.local.partitions_to_bootstrap.contains(&partition) {
+            return false;
+        }
+        // The first test spares the look-up.
+        let old_routes = &self.state.old_routes;
+        if !old_routes.is_empty() && old_routes.contains_key(&partition.into()) {
+            return false;
+        }
+        self.local.partitions.get(partition).is_some_and(Partition::is_current)
     }
 
     /// Returns whether this node leaves no request to others for its own sake.

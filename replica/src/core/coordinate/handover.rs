@@ -275,11 +275,11 @@ impl Coordinator<'_> {
             return;
         }
         for route in [false, view.has_zones()].map(|is_in_zone| route_of(partition, is_in_zone)) {
-            if !self.state.handovers.holds(route)
-                && view.next_hop(route) == Some(self.local.me.node)
-                && !view.awaits_probes(route)
-                && self.is_current(partition)
-            {
+            if self.state.handovers.holds(route) {
+                continue;
+            }
+            let is_next_coordinator = view.next_hop(route) == Some(self.local.me.node) && !view.awaits_probes(route);
+            if is_next_coordinator && self.is_current(partition) {
                 self.continue_claim(turn, view, route);
             }
         }

@@ -106,7 +106,8 @@ impl Coordinator<'_> {
     fn healthy_verdict(view: &View, pending: &PendingRequest) -> Option<QuorumState> {
         let PendingRequest { required_quorum: need, receipt, declined_by, .. } = pending;
         let replicas = view.replicas_on(pending.route());
-        if need.on_disk > 0 || need.is_strict || !declined_by.is_empty() || !replicas.is_healthy(&view.alive) {
+        let is_sloppy_in_memory = need.on_disk == 0 && !need.is_strict;
+        if !is_sloppy_in_memory || !declined_by.is_empty() || !replicas.is_healthy(&view.alive) {
             return None;
         }
         let needed = usize::from(need.max_count());
@@ -262,7 +263,8 @@ impl Coordinator<'_> {
 
 /// Returns whether a retryable request was forwarded to a node that is about to answer, or to be replaced.
 fn awaits_failing_node(view: Option<&View>, pending: &PendingRequest) -> bool {
-    let (Some(view), Awaited::Forwarded { to, kept, .. }) = (view, &pending.awaited) else { return false };
+    let Some(view) = view else { return false };
+    let Awaited::Forwarded { to, kept, .. } = &pending.awaited else { return false };
     let is_failing = view.is_overdue(*to) || !view.alive.contains(to);
     kept.is_retryable() && is_failing
 }

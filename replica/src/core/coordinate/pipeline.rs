@@ -1,7 +1,7 @@
 //! The one queue in which requests wait before they are executed or forwarded.
 //!
 //! A *pipeline* has the requests of one connection, or of one forwarding node, on one route. They start in their order. If the
-//! first has to wait, for a read quorum, a term, a step or an old route, the others wait behind it. A pipeline exists only
+//! first has to wait, for a read quorum, a term, an atomic apply or an old route, the others wait behind it. A pipeline exists only
 //! while a request waits in it, or a read of it is in flight.
 //!
 //! A forwarded read can be sent again if its node fails, but only if no later write has been sent. So a write waits for the reads

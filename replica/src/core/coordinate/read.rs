@@ -61,9 +61,9 @@ impl Coordinator<'_> {
         barrier: &Barrier,
     ) {
         let need = task.required_quorum;
+        let wants_value_only = !need.write_back && !task.has_session;
         if let Caller::Brief(id) = caller
-            && !need.write_back
-            && !task.has_session
+            && wants_value_only
             && self.read_plain_value(turn, id, &request)
         {
             return;

@@ -80,10 +80,11 @@ impl Coordinator<'_> {
         }
         let mut new = self.unstarted(turn, caller, request);
         // That clock has not waited for a flush, which a write-back read would need.
+        let quorum = new.request.quorum;
+        let can_use_clock = !quorum.write_back && quorum.need(2).max_count() > 1;
         if let (Origin::Node(from, ..), Some(clock)) = (origin, clock)
+            && can_use_clock
             && self.local.role_of(from, partition) == Part::Owner
-            && !new.request.quorum.write_back
-            && new.request.quorum.need(2).max_count() > 1
         {
             new.barrier.add_forwarder(from, clock);
         }

@@ -31,13 +31,13 @@ impl Coordinator<'_> {
         let awaits_link = copy.catch_up.resumed_at_ms.is_some_and(is_recent)
             && replicas.serving.iter().any(|node| view.detours.contains_key(node));
         let has_majority = reachable >= usize::from(replicas.majority());
-        let takes_over = copy.catch_up.may_be_stale && is_known && !awaits_link && has_majority;
+        let has_heard_enough = is_known && has_majority && !awaits_link;
+        let takes_over = copy.catch_up.may_be_stale && has_heard_enough;
 
         copy.catch_up.has_skipped_layout = false;
         // Right after a start, live owners have not reported yet.
-        if let Some(since_ms) = copy.catch_up.resumed_at_ms
-            && ((reachable > 1 && !awaits_link) || !is_recent(since_ms))
-        {
+        let have_owners_reported = reachable > 1 && !awaits_link;
+        if have_owners_reported || !copy.catch_up.resumed_at_ms.is_some_and(is_recent) {
             copy.catch_up.resumed_at_ms = None;
         }
         if takes_over {

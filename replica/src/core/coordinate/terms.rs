@@ -61,7 +61,10 @@ impl Terms {
     /// Returns the label of a task's values. Those of a zone have none, because the terms of zones run side by side.
     pub(super) fn label(&self, task: Task) -> Option<NonZeroU64> {
         let is_labelled = task.is_in_term && task.required_quorum.locality == Locality::Cluster;
-        NonZeroU64::new(self.own.get(&task.route()).filter(|_| is_labelled)?.number)
+        if !is_labelled {
+            return None;
+        }
+        NonZeroU64::new(self.own.get(&task.route())?.number)
     }
 }
 
@@ -104,7 +107,10 @@ impl Coordinator<'_> {
     }
 
     pub(super) fn has_promises(&self, route: Route, need: QuorumCounts) -> bool {
-        let Some(view) = self.local.view.as_ref().filter(|_| self.current_term(route).is_some()) else { return false };
+        if self.current_term(route).is_none() {
+            return false;
+        }
+        let Some(view) = &self.local.view else { return false };
         let replicas = view.replicas_on(route);
         let mut owners = Receipt::read_by(self.local.me.node);
         let mut bootstrapping = Vec::new();
@@ -215,11 +221,11 @@ impl Coordinator<'_> {
         let mut declined_by = self.write_recipients(task).into_vec();
         for (node, promise) in self.voters(route) {
             // A reply that changes nothing may still show a write that only this node has.
-            let needs = match (last_event, self.local.clock(route.partition)) {
+            let dependencies = match (last_event, self.local.clock(route.partition)) {
                 (None, Some(clock)) if promise.is_serving => clock.clone(),
                 _ => last_event.into_iter().collect(),
             };
-            turn.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, needs })));
+            turn.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, dependencies })));
             declined_by.retain(|other| *other != node);
         }
         let reservation = self.local.read_budget.reserve_if_large(written.said.0.len());

@@ -37,10 +37,10 @@ impl Coordinator<'_> {
         answer: Answer,
     ) {
         let until = WaitFor::Promised(self.local.last_batch_of(partition));
+        let is_unflushed = self.local.awaited_batch(until).is_some();
+        let may_answer_early = is_unflushed && self.state.handovers.is_enabled && keeps_its_place(&answer);
         if let Origin::Node(to, ticket, _) = origin
-            && self.state.handovers.is_enabled
-            && self.local.awaited_batch(until).is_some()
-            && keeps_its_place(&answer)
+            && may_answer_early
             && let Some(clock) = self.local.clock(partition).cloned()
         {
             let answer = Box::new(answer.into_wire_form());

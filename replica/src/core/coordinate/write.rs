@@ -40,7 +40,7 @@ struct OutgoingWrite {
     /// Clones of `changes` that a job has made on its own thread.
     copies: Vec<Vec<Change>>,
     /// The events that a recipient must have before it shows the write.
-    needs: Residual,
+    dependencies: Residual,
     recipients: Nodes,
     /// The level at which the recipients are asked to acknowledge.
     requested: AckLevel,
@@ -130,7 +130,8 @@ impl Coordinator<'_> {
             return Err(Failure::Application(why.as_bytes().into()));
         }
         // A copy that has only a part of some write can run only calls that are right whatever their keys hold.
-        let is_torn = !copy.needs_nothing() && self.local.role_of(self.local.me.node, task.partition) == Part::Owner;
+        let is_torn =
+            !copy.has_all_dependencies() && self.local.role_of(self.local.me.node, task.partition) == Part::Owner;
         if is_torn
             && let Write::Call(call) = write
             && !self.local.procedures.is_blind(&call.0)
@@ -180,12 +181,12 @@ impl Coordinator<'_> {
         let recipients = self.write_recipients(task);
         // This delta must not overtake earlier ones that still wait in a bundle.
         self.replication.bundles.send_before(partition, turn.out);
-        let mut needs = Residual::default();
+        let mut dependencies = Residual::default();
         if !changes.is_empty() {
-            needs = self.local.take_delta_needs(partition);
+            dependencies = self.local.take_delta_dependencies(partition);
             if self.local.view.as_ref().is_some_and(|view| view.has_zones()) {
                 self.replication.sample_delta(&changes);
-                self.replication.send_to_other_zones(self.local, turn, task.route(), &needs, &changes);
+                self.replication.send_to_other_zones(self.local, turn, task.route(), &dependencies, &changes);
             }
             if !recipients.iter().any(|node| self.local.is_alive_in_view(*node)) {
                 self.replication.record_sole_write(self.local, partition);
@@ -193,7 +194,11 @@ impl Coordinator<'_> {
         }
 
         if task.is_in_term {
-            self.send_for_votes(turn, task, OutgoingWrite { written, changes, copies, needs, recipients, requested });
+            self.send_for_votes(
+                turn,
+                task,
+                OutgoingWrite { written, changes, copies, dependencies, recipients, requested },
+            );
             return Ok(());
         }
         // Previous owners that may still be serving get no delta, but a strict write waits for them.
@@ -211,7 +216,7 @@ impl Coordinator<'_> {
             return Ok(());
         }
         // Deltas are sent in parallel with the local flush.
-        let write = OutgoingWrite { written, changes, copies, needs, recipients, requested };
+        let write = OutgoingWrite { written, changes, copies, dependencies, recipients, requested };
         match ack_to_forwarder(task, &write) {
             Some(ack) => self.send_for_forwarder_to_count(turn, partition, write, ack, own_ack),
             None => self.send_and_count(turn, task, write),
@@ -222,12 +227,12 @@ impl Coordinator<'_> {
     /// Sends a delta whose acknowledgements this node counts.
     #[inline]
     fn send_and_count(&mut self, turn: &mut TurnState<'_>, task: Task, write: OutgoingWrite) {
-        let OutgoingWrite { written, changes, copies, needs, recipients, requested } = write;
+        let OutgoingWrite { written, changes, copies, dependencies, recipients, requested } = write;
         let ticket = self.local.new_ticket();
         let mut declined_by = Vec::new();
         for (&node, changes) in recipients.iter().zip(one_per_recipient(changes, copies, recipients.len())) {
             let delivery = Delivery::Acknowledge(ticket, requested);
-            let delta = Message::OrderedDelta(task.partition, delivery, needs.clone(), changes);
+            let delta = Message::OrderedDelta(task.partition, delivery, dependencies.clone(), changes);
             turn.out.push(Action::Send(node, delta));
             // A node that is down misses the delta, so a sloppy quorum must not wait for it if it returns.
             if !task.required_quorum.is_strict && !self.local.is_alive_in_view(node) {
@@ -255,11 +260,11 @@ impl Coordinator<'_> {
         ack: Ack,
         own_ack: OwnAck,
     ) {
-        let OutgoingWrite { mut written, changes, needs, recipients, .. } = write;
+        let OutgoingWrite { mut written, changes, dependencies, recipients, .. } = write;
         for node in recipients {
             if node != ack.to {
                 let delivery = Delivery::AcknowledgeTo(ack.to, ack.ticket, ack.level);
-                let delta = Message::OrderedDelta(partition, delivery, needs.clone(), changes.clone());
+                let delta = Message::OrderedDelta(partition, delivery, dependencies.clone(), changes.clone());
                 turn.out.push(Action::Send(node, delta));
             }
         }
@@ -272,7 +277,7 @@ impl Coordinator<'_> {
             written.receipt.record(Holder { node: self.local.me.node, part, medium: level });
         }
         let delivery = Delivery::Written(ack.ticket, ack.level, Box::new(written));
-        turn.out.push(Action::Send(ack.to, Message::OrderedDelta(partition, delivery, needs, changes)));
+        turn.out.push(Action::Send(ack.to, Message::OrderedDelta(partition, delivery, dependencies, changes)));
         if !is_durable {
             self.acknowledge_write(turn, partition, ack);
         }
@@ -280,11 +285,12 @@ impl Coordinator<'_> {
 
     /// Sends the delta of a write in a term, where votes take the place of acknowledgements.
     fn send_for_votes(&mut self, turn: &mut TurnState<'_>, task: Task, write: OutgoingWrite) {
-        let OutgoingWrite { written, changes, copies, needs, recipients, .. } = write;
+        let OutgoingWrite { written, changes, copies, dependencies, recipients, .. } = write;
         let last_event = changes.last().map(|change| change.dot);
         if last_event.is_some() {
             for (&node, changes) in recipients.iter().zip(one_per_recipient(changes, copies, recipients.len())) {
-                let delta = Message::OrderedDelta(task.partition, Delivery::UNACKNOWLEDGED, needs.clone(), changes);
+                let delta =
+                    Message::OrderedDelta(task.partition, Delivery::UNACKNOWLEDGED, dependencies.clone(), changes);
                 turn.out.push(Action::Send(node, delta));
             }
         }
@@ -352,7 +358,10 @@ impl Coordinator<'_> {
 /// Returns the acknowledgement to send to the forwarding node, if that node is to count them.
 #[inline]
 fn ack_to_forwarder(task: Task, write: &OutgoingWrite) -> Option<Ack> {
-    let (true, Origin::Node(forwarder, ticket, _)) = (task.forwarder_counts_acks, task.origin) else { return None };
+    if !task.forwarder_counts_acks {
+        return None;
+    }
+    let Origin::Node(forwarder, ticket, _) = task.origin else { return None };
     // The result travels with the delta, so only a recipient would get it.
     if !write.recipients.contains(&forwarder) {
         return None;

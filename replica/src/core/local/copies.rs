@@ -13,22 +13,22 @@ impl Local {
         self.view.as_ref().is_some_and(|view| view.replicas(partition).contains(self.me.node))
     }
 
-    /// Returns the needs of the delta that this node has just made.
-    pub(in crate::core) fn take_delta_needs(&mut self, partition: PartitionId) -> Residual {
-        self.partitions.get_mut(partition).map(Partition::take_delta_needs).unwrap_or_default()
+    /// Returns the dependencies of the delta that this node has just made.
+    pub(in crate::core) fn take_delta_dependencies(&mut self, partition: PartitionId) -> Residual {
+        self.partitions.get_mut(partition).map(Partition::take_delta_dependencies).unwrap_or_default()
     }
 
-    /// Returns whether this node's copy may answer, once any step has ended. Only a replica's copy must be whole.
+    /// Returns whether this node's copy may answer, once any atomic apply has ended. Only a replica's copy must be whole.
     pub(in crate::core) fn can_be_read(&self, partition: PartitionId) -> bool {
         if self.partitions_to_bootstrap.contains(&partition) {
             return false;
         }
         let Some(copy) = self.partitions.get(partition) else { return false };
-        (copy.needs_nothing() || !copy.cluster.is_replica) && !copy.catch_up.has_skipped_layout
+        (copy.has_all_dependencies() || !copy.cluster.is_replica) && !copy.catch_up.has_skipped_layout
     }
 
     pub(in crate::core) fn can_be_read_now(&self, partition: PartitionId) -> bool {
-        self.can_be_read(partition) && !self.is_in_step(partition)
+        self.can_be_read(partition) && !self.is_applying_atomically(partition)
     }
 
     /// Returns whether this node is an owner with a readable copy of the partition.
@@ -36,8 +36,8 @@ impl Local {
         self.role_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
     }
 
-    pub(in crate::core) fn is_in_step(&self, partition: PartitionId) -> bool {
-        self.partitions.get(partition).is_some_and(Partition::is_in_step)
+    pub(in crate::core) fn is_applying_atomically(&self, partition: PartitionId) -> bool {
+        self.partitions.get(partition).is_some_and(Partition::is_applying_atomically)
     }
 
     pub(in crate::core) fn is_alive_in_view(&self, node: NodeId) -> bool {
@@ -55,9 +55,9 @@ impl Local {
 
     /// Returns whether this node can write events that no request has asked for.
     pub(in crate::core) fn can_write_unasked(&self, partition: PartitionId) -> bool {
-        self.is_replica(partition)
-            && self.can_be_read_now(partition)
-            && !self.needs_incarnation
-            && !self.jobs.is_busy(partition)
+        if self.needs_incarnation || self.jobs.is_busy(partition) {
+            return false;
+        }
+        self.is_replica(partition) && self.can_be_read_now(partition)
     }
 }

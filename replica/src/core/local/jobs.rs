@@ -85,8 +85,27 @@ impl Job {
         txn.commit();
         let mut table = is_ok.then(|| table.into_inner());
         let mut edits = Edits::new();
-        table.iter_mut().filter(|_| !uses_wal).for_each(|table| take_edits(&mut partition, table, &mut edits));
+        if !uses_wal && let Some(table) = &mut table {
+            take_edits(&mut partition, table, &mut edits);
+        }
         JobResult { partition_copy: partition, table, edits, continuation }
+    }
+}
+
+/// Answers and quorum reads change nothing, and have deadlines.
+fn may_pass_job(message: &Message) -> bool {
+    match message {
+        Message::Handover(_, message) => message.is_answer(),
+        Message::Bundle(_)
+        | Message::DeltaHeld(..)
+        | Message::HeldUnder(..)
+        | Message::DeltaRefused(..)
+        | Message::DeltaWaiting(..)
+        | Message::Forwarded(..)
+        | Message::ForwardedBy(..)
+        | Message::Fetch(..)
+        | Message::FetchedSame(..) => true,
+        _ => false,
     }
 }
 
@@ -160,25 +179,9 @@ impl Jobs {
         }
     }
 
-    /// Returns a peer's message, unless it must wait. Answers and quorum reads change nothing, and have deadlines.
+    /// Returns a peer's message, unless it must wait for a job.
     pub(in crate::core) fn admit(&mut self, from: NodeId, message: Message, now: Now) -> Option<Message> {
-        use Message::{DeltaHeld, DeltaRefused, DeltaWaiting, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
-        if self.running.is_empty()
-            || !self.is_busy(message.partition())
-            || matches!(&message, Message::Handover(_, message) if message.is_answer())
-            || matches!(
-                message,
-                Message::Bundle(_)
-                    | DeltaHeld(..)
-                    | HeldUnder(..)
-                    | DeltaRefused(..)
-                    | DeltaWaiting(..)
-                    | Forwarded(..)
-                    | ForwardedBy(..)
-                    | Fetch(..)
-                    | FetchedSame(..)
-            )
-        {
+        if self.running.is_empty() || !self.is_busy(message.partition()) || may_pass_job(&message) {
             return Some(message);
         }
         self.queue_event(message.partition(), Event::Peer(from, message), now);
@@ -201,7 +204,8 @@ impl Local {
     ) -> Continuation {
         let JobResult { partition_copy: changed, table, edits, continuation } = result;
         let id = changed.id;
-        if let Some(table) = table.filter(|_| is_committed)
+        if is_committed
+            && let Some(table) = table
             && let Some(copy) = self.partitions.get_mut(id)
         {
             copy.replace_with(*changed);
@@ -264,7 +268,8 @@ impl Local {
 
     /// Returns the number of records beyond which work on this partition becomes a job, if it may.
     pub(in crate::core) fn record_budget(&self, turn: &TurnState<'_>, partition: PartitionId) -> Option<u64> {
-        self.settings.job_records.filter(|_| turn.may_start_jobs && !self.jobs.is_busy(partition))
+        let may_start = turn.may_start_jobs && !self.jobs.is_busy(partition);
+        if may_start { self.settings.job_records } else { None }
     }
 
     /// Starts a job. `then` gets the input back, with the outcome of `work`, or with `None` if that was discarded. If

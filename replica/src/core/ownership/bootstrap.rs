@@ -32,9 +32,9 @@ impl Ownership {
         let is_bootstrapped = replicas.filling.contains(&local.me.node) && copy.is_bootstrapped(view);
         let serves = replicas.serving.contains(&local.me.node) && !local.partitions_to_bootstrap.contains(&partition);
         if is_bootstrapped || (serves && copy.can_pull()) {
-            copy.try_end_eager();
+            copy.stop_applying_on_arrival();
         }
-        if is_bootstrapped && !copy.is_eager() && copy.is_whole() {
+        if is_bootstrapped && !copy.applies_on_arrival() && copy.is_whole() {
             // Previous owners drop their copies once they learn of this, so the data must be on disk first.
             local.emit_when_on_disk(turn, partition, Action::Filled(partition, view.placement));
         }
@@ -63,9 +63,11 @@ impl Partition {
         let has_reported = |node| self.has_caught_up_with(node) && self.peers.get(node).is_some_and(is_current);
         let mut others = view.members.current().map(|(node, _)| node).filter(|node| **node != view.me);
         // A node that has set its records aside cannot report what it had.
-        !view.members.are_yet_to_join()
-            && view.members.current().all(|(_, member)| !member.lost.contains(self.id))
-            && others.all(|node| view.alive.contains(node) && has_reported(node))
+        let has_any_lost_it = view.members.current().any(|(_, member)| member.lost.contains(self.id));
+        if has_any_lost_it || view.members.are_yet_to_join() {
+            return false;
+        }
+        others.all(|node| view.alive.contains(node) && has_reported(node))
     }
 
     /// Returns whether this node has caught up with every reachable owner, and with a majority.
@@ -78,12 +80,16 @@ impl Partition {
         };
         let caught_up: Vec<NodeId> = replicas.serving.iter().filter(is_covered).copied().collect();
         let mut reachable = replicas.serving.iter().filter(|node| view.alive.contains(node));
-        // If copies were lost, the serving owners may be less than a majority. The rest of that majority may be
+        let has_majority = replicas.reached(&caught_up, replicas.majority());
+        if !has_majority || !reachable.all(|node| caught_up.contains(node)) {
+            return false;
+        }
+        if replicas.owners_with_lost() <= replicas.owners() {
+            return true;
+        }
+        // Copies were lost, so the serving owners may be less than a majority. The rest of that majority may be
         // bootstrapping too.
-        let has_lost = replicas.owners_with_lost() > replicas.owners();
-        let mut others = replicas.filling.iter().chain(&replicas.former).filter(|node| **node != view.me && has_lost);
-        replicas.reached(&caught_up, replicas.majority())
-            && reachable.all(|node| caught_up.contains(node))
-            && others.all(|node| !view.alive.contains(node) || self.has_caught_up_with(node))
+        let mut others = replicas.filling.iter().chain(&replicas.former).filter(|node| **node != view.me);
+        others.all(|node| !view.alive.contains(node) || self.has_caught_up_with(node))
     }
 }

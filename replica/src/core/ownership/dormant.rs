@@ -28,12 +28,10 @@ impl Ownership {
         }
         let (Some(view), Some(copy)) = (&local.view, local.partitions.get(partition)) else { return false };
         let replicas = view.replicas(partition);
-        copy.clock().is_empty()
-            && copy.is_whole()
-            && !copy.catch_up.may_be_stale
-            && !copy.catch_up.has_skipped_layout
-            && replicas.filling.is_empty()
-            && replicas.former.is_empty()
-            && self.previous_owners.of(partition).is_empty()
+        let is_empty = copy.clock().is_empty() && copy.is_whole();
+        let is_catching_up = copy.catch_up.may_be_stale || copy.catch_up.has_skipped_layout;
+        let has_fixed_owners =
+            replicas.filling.is_empty() && replicas.former.is_empty() && self.previous_owners.of(partition).is_empty();
+        is_empty && !is_catching_up && has_fixed_owners
     }
 }

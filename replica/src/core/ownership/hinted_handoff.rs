@@ -102,9 +102,7 @@ impl Partition {
             let peer = self.peers.get(node).filter(|peer| peer.has_fresh_report && peer.serves_under(placement));
             peer.is_some_and(|peer| peer.clock.has_all_of(self.clock()))
         };
-        !self.has_waiting()
-            && replicas.filling.is_empty()
-            && !replicas.serving.is_empty()
-            && replicas.serving.iter().all(holds_all)
+        let do_all_owners_serve = replicas.filling.is_empty() && !replicas.serving.is_empty();
+        do_all_owners_serve && !self.has_waiting() && replicas.serving.iter().all(holds_all)
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::id::NodeId;
 use crate::layout::View;
-use crate::partition::{Partition, Peer};
+use crate::partition::Partition;
 
 impl Partition {
     /// Updates the minimum copies of a write for a new view. `has_skipped`: this node missed a layout in between.
@@ -30,13 +30,17 @@ impl Partition {
         let lost = usize::from(replicas.owners_with_lost() - replicas.owners());
         let copies = usize::from(self.catch_up.min_write_copies.max(replicas.least_serving_majority()));
         let is_covered = |node: &NodeId| {
-            let report = self.peers.get(node).filter(|_| self.has_caught_up_with(node));
+            let Some(peer) = self.peers.get(node) else { return false };
+            if !self.has_caught_up_with(node) || !peer.sees_me_as_replica {
+                return false;
+            }
             let placement = view.placement_of(self.id);
-            // An owner that no longer serves has handed off to a node that is unknown here.
-            let matches_view = |peer: &Peer| peer.serves_under(placement) || !replicas.serving.contains(node);
             // A report from before this placement may predate a hand-off to a node that had reported earlier.
-            report
-                .is_some_and(|peer| peer.sees_me_as_replica && peer.placement_digest == placement && matches_view(peer))
+            if peer.placement_digest != placement {
+                return false;
+            }
+            // An owner that no longer serves has handed off to a node that is unknown here.
+            peer.serves_under(placement) || !replicas.serving.contains(node)
         };
         silent + lost < copies && others().filter(|node| view.alive.contains(node)).all(is_covered)
     }

@@ -88,7 +88,10 @@ impl Ownership {
         from: NodeId,
         partition: PartitionId,
     ) {
-        let Some(view) = local.view.as_ref().filter(|_| local.has_partition(partition)) else { return };
+        if !local.has_partition(partition) {
+            return;
+        }
+        let Some(view) = &local.view else { return };
         let nodes = view.replicas(partition).all().chain(self.previous_owners.of(partition).iter().copied());
         turn.out.push(Action::Send(from, Message::MayOwn(partition, view.placement, nodes.collect())));
     }

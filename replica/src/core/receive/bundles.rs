@@ -163,7 +163,7 @@ impl Receiver<'_> {
     /// Applies and acknowledges a new delta of the sender's current incarnation, if nothing has to wait.
     #[inline]
     fn take_delta(&mut self, turn: &mut TurnState<'_>, sender: MemberIndex, item: &Item<'_>, delta: Delta<'_>) -> bool {
-        let Delta { recipient, needs, mut changes } = delta;
+        let Delta { recipient, dependencies, mut changes } = delta;
         let Item { partition, ticket, .. } = *item;
         let author = self.replication.bundles.members[usize::from(sender)].actor;
         let first = changes.next;
@@ -178,7 +178,7 @@ impl Receiver<'_> {
         if first.actor != author || author.node == self.local.me.node {
             return false;
         }
-        if !self.can_apply_at_once(partition, needs.as_deref(), &first) {
+        if !self.can_apply_at_once(partition, dependencies.as_deref(), &first) {
             return false;
         }
 
@@ -219,7 +219,7 @@ impl Receiver<'_> {
 
     /// Returns whether the delta that begins with `first` is next in causal order, on a replica where nothing else waits.
     #[inline]
-    fn can_apply_at_once(&self, partition: PartitionId, needs: Option<&Context>, first: &Dot) -> bool {
+    fn can_apply_at_once(&self, partition: PartitionId, dependencies: Option<&Context>, first: &Dot) -> bool {
         if self.local.jobs.is_busy(partition) || !self.local.has_room() {
             return false;
         }
@@ -227,8 +227,8 @@ impl Receiver<'_> {
         if !copy.cluster.is_replica || copy.has_waiting() {
             return false;
         }
-        match needs {
-            Some(needs) => copy.are_met(needs, first),
+        match dependencies {
+            Some(dependencies) => copy.are_met(dependencies, first),
             None => copy.follows(first),
         }
     }

@@ -16,14 +16,14 @@ use crate::quorum::AckLevel;
 use crate::residual::Residual;
 
 impl Receiver<'_> {
-    /// Handles a delta. One from an earlier release has no `needs`.
+    /// Handles a delta. One from an earlier release has no `dependencies`.
     pub(in crate::core) fn on_delta(
         &mut self,
         turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         delivery: Delivery,
-        needs: Option<Residual>,
+        dependencies: Option<Residual>,
         changes: Vec<Change>,
     ) {
         let ack = match delivery {
@@ -35,13 +35,18 @@ impl Receiver<'_> {
                 Ack { to: self.local.me.node, ticket, level }
             }
             Delivery::Relay(rest) => {
-                self.replication.send_to_replicas(self.local, turn, partition, needs.as_ref(), &changes, |node| {
-                    rest.contains(node)
-                });
+                self.replication.send_to_replicas(
+                    self.local,
+                    turn,
+                    partition,
+                    dependencies.as_ref(),
+                    &changes,
+                    |node| rest.contains(node),
+                );
                 Ack { to: from, ticket: Ticket::NOBODY, level: AckLevel::Memory }
             }
         };
-        self.accept_delta(turn, partition, from, ack, needs, changes);
+        self.accept_delta(turn, partition, from, ack, dependencies, changes);
     }
 
     /// Applies or holds a delta, and acknowledges it once it is applied.
@@ -51,12 +56,12 @@ impl Receiver<'_> {
         partition: PartitionId,
         from: NodeId,
         ack: Ack,
-        needs: Option<Residual>,
+        dependencies: Option<Residual>,
         changes: Vec<Change>,
     ) {
         // A patch has only the changed bytes, so it waits for the value that they change.
-        if changes.iter().any(Change::is_patch) && !self.can_patch(turn, partition, needs.as_ref(), &changes) {
-            let patch = DeferredPatch { from, ack, needs, changes, arrived_ms: turn.now.mono_ms };
+        if changes.iter().any(Change::is_patch) && !self.can_patch(turn, partition, dependencies.as_ref(), &changes) {
+            let patch = DeferredPatch { from, ack, dependencies, changes, arrived_ms: turn.now.mono_ms };
             return self.defer_patch(turn, partition, patch);
         }
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
@@ -66,12 +71,14 @@ impl Receiver<'_> {
         {
             return;
         }
-        let unmet_needs = match (copy, needs.as_deref(), changes.first()) {
-            (Some(copy), Some(needs), Some(first)) if copy.must_hold(needs, &first.dot) => Some(needs),
+        let unmet_dependencies = match (copy, dependencies.as_deref(), changes.first()) {
+            (Some(copy), Some(dependencies), Some(first)) if copy.must_hold(dependencies, &first.dot) => {
+                Some(dependencies)
+            }
             _ => None,
         };
 
-        if !self.local.has_room_for_delta(&changes, unmet_needs.is_some()) {
+        if !self.local.has_room_for_delta(&changes, unmet_dependencies.is_some()) {
             return self.refuse_delta(turn, partition, ack);
         }
         // A stand-in keeps writes for absent owners only up to a limit.
@@ -90,8 +97,8 @@ impl Receiver<'_> {
         }
 
         // A write must not show before the events that its author had seen.
-        if let Some(needs) = unmet_needs
-            && self.hold_delta(turn, partition, from, ack, needs, &changes)
+        if let Some(dependencies) = unmet_dependencies
+            && self.hold_delta(turn, partition, from, ack, dependencies, &changes)
         {
             return;
         }
@@ -104,10 +111,10 @@ impl Receiver<'_> {
                 copy.add_hint_bytes(hint_bytes);
             }
             txn.check_budget(changes.len() as u64)?;
-            Ok(copy.apply_ordered(txn, needs.as_deref(), &changes)?)
+            Ok(copy.apply_ordered(txn, dependencies.as_deref(), &changes)?)
         });
         if applied.is_err() && turn.is_over_budget {
-            return self.apply_delta_as_job(partition, from, ack, needs, changes);
+            return self.apply_delta_as_job(partition, from, ack, dependencies, changes);
         }
         self.finish_delta(turn, partition, from, ack, applied);
         // Held deltas may have needed this one.
@@ -120,13 +127,13 @@ impl Receiver<'_> {
         partition: PartitionId,
         from: NodeId,
         ack: Ack,
-        needs: Option<Residual>,
+        dependencies: Option<Residual>,
         changes: Vec<Change>,
     ) {
         self.local.start_job(
             partition,
             (),
-            move |(), copy, txn| Ok(copy.apply_ordered(txn, needs.as_deref(), &changes)?),
+            move |(), copy, txn| Ok(copy.apply_ordered(txn, dependencies.as_deref(), &changes)?),
             move |core, turn, (), applied| {
                 // A discarded delta is lost like any message: anti-entropy brings its events.
                 if let Some(applied) = applied {

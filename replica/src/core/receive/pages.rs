@@ -19,14 +19,14 @@ impl Receiver<'_> {
         }
     }
 
-    /// Stores a page whose source lacks `needs`, applies what has stopped waiting, and asks for the next page.
+    /// Stores a page whose source lacks `dependencies`, applies what has stopped waiting, and asks for the next page.
     pub(in crate::core) fn on_page(
         &mut self,
         turn: &mut TurnState<'_>,
         from: NodeId,
         partition: PartitionId,
         page: Page,
-        needs: &Context,
+        dependencies: &Context,
     ) {
         if !self.local.is_replica(partition) || !self.local.has_room_for_page(turn, partition, &page) {
             return;
@@ -42,8 +42,8 @@ impl Receiver<'_> {
         // A page is only stored at first, because its writes may depend on those of a later page.
         let has_more = matches!(&page, Page::Missing(missing) if missing.more);
         let is_expected = self.local.transact_or_warn(turn, partition, |copy, txn| match page {
-            Page::Missing(missing) => Ok(copy.receive_missing(txn, from, missing, needs)),
-            Page::Range(range) => Ok(copy.receive_range(txn, from, range, needs, now_ms)),
+            Page::Missing(missing) => Ok(copy.receive_missing(txn, from, missing, dependencies)),
+            Page::Range(range) => Ok(copy.receive_range(txn, from, range, dependencies, now_ms)),
         });
         if is_expected != Some(true) {
             return;

@@ -18,7 +18,7 @@ const MAX_DEFERRED: usize = 1_024;
 pub(super) struct DeferredPatch {
     pub(in crate::core) from: NodeId,
     pub(in crate::core) ack: Ack,
-    pub(in crate::core) needs: Option<Residual>,
+    pub(in crate::core) dependencies: Option<Residual>,
     pub(in crate::core) changes: Vec<Change>,
     pub(in crate::core) arrived_ms: u64,
 }
@@ -38,11 +38,13 @@ impl Receiver<'_> {
         &mut self,
         turn: &mut TurnState<'_>,
         partition: PartitionId,
-        needs: Option<&Residual>,
+        dependencies: Option<&Residual>,
         changes: &[Change],
     ) -> bool {
         let can_patch = self.local.transact_or_warn(turn, partition, |copy, txn| {
-            let must_hold = needs.zip(changes.first()).is_some_and(|(needs, first)| copy.must_hold(needs, &first.dot));
+            let must_hold = dependencies
+                .zip(changes.first())
+                .is_some_and(|(dependencies, first)| copy.must_hold(dependencies, &first.dot));
             Ok(!must_hold && copy.has_patched_values(txn, changes))
         });
         can_patch == Some(true)
@@ -70,8 +72,8 @@ impl Receiver<'_> {
         while !self.local.jobs.is_busy(partition)
             && let Some(next) = queue.pop_front()
         {
-            if self.can_patch(turn, partition, next.needs.as_ref(), &next.changes) {
-                self.accept_delta(turn, partition, next.from, next.ack, next.needs, next.changes);
+            if self.can_patch(turn, partition, next.dependencies.as_ref(), &next.changes) {
+                self.accept_delta(turn, partition, next.from, next.ack, next.dependencies, next.changes);
             } else if turn.now.mono_ms < next.arrived_ms.saturating_add(self.local.settings.timeout_ms) {
                 queue.push_front(next);
                 break;

@@ -12,7 +12,8 @@ use crate::vector_clock::Context;
 impl Receiver<'_> {
     /// Asks all members for the events that this replica needs and no peer has reported.
     pub(in crate::core) fn survey_members(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
-        let is_blocked = |copy: &Partition| copy.cluster.is_replica && (copy.has_waiting() || !copy.needs_nothing());
+        let is_blocked =
+            |copy: &Partition| copy.cluster.is_replica && (copy.has_waiting() || !copy.has_all_dependencies());
         if !self.local.partitions.get(partition).is_some_and(is_blocked)
             || !view.members.current().all(|(node, _)| view.alive.contains(node))
         {

@@ -1,5 +1,5 @@
-//! Drives the pieces that wait for their needs (`partition/causal_order/waiting.rs`): holds deltas, acknowledges them, pulls what they
-//! need, and applies steps a slice at a time, so that other partitions are served meanwhile.
+//! Drives the pieces that wait for their dependencies (`partition/causal_order/waiting.rs`): holds deltas, acknowledges them, pulls what they
+//! need, and runs an atomic apply a slice at a time, so that other partitions are served meanwhile.
 //!
 //! A held delta starts a pull only at a later tick, because a large delta or another zone's is often just late. If an
 //! author is down, the pull starts at once. The delta is acknowledged when it is applied. A report that it is waiting
@@ -87,9 +87,9 @@ impl ReceiverState {
         is_due.then_some(self.waiting.next_slice_ms)
     }
 
-    /// Returns whether a partition is in a step whose slices go on.
-    pub(in crate::core) fn has_step_under_way(&self, local: &Local) -> bool {
-        self.waiting.ready.iter().any(|partition| local.is_in_step(*partition))
+    /// Returns whether a partition is in an atomic apply whose slices go on.
+    pub(in crate::core) fn has_atomic_apply_under_way(&self, local: &Local) -> bool {
+        self.waiting.ready.iter().any(|partition| local.is_applying_atomically(*partition))
     }
 
     /// Has the partition's pieces tried again at the next slice.
@@ -99,7 +99,7 @@ impl ReceiverState {
 }
 
 impl Receiver<'_> {
-    /// Holds a delta whose needs are not met. Returns `false` if the delta is to be applied at once instead.
+    /// Holds a delta whose dependencies are not met. Returns `false` if the delta is to be applied at once instead.
     ///
     /// At the limit, a transfer could not end without the deltas that arrive meanwhile. The copy then applies everything
     /// on arrival, and is not read until it has caught up. Without a transfer, the delta is refused.
@@ -109,18 +109,18 @@ impl Receiver<'_> {
         partition: PartitionId,
         from: NodeId,
         ack: Ack,
-        needs: &Context,
+        dependencies: &Context,
         changes: &[Change],
     ) -> bool {
         let (Some(copy), Some(first)) = (self.local.partitions.get_mut(partition), changes.first()) else {
             return false;
         };
         let is_full = self.state.waiting.held_bytes > self.state.waiting.held_limit_bytes.unwrap_or(HELD_LIMIT_BYTES);
-        if is_full && copy.is_far_behind() && !copy.is_in_step() {
-            copy.catch_up.is_eager = true;
+        if is_full && copy.is_far_behind() && !copy.is_applying_atomically() {
+            copy.catch_up.applies_on_arrival = true;
             self.state.waiting.mark_ready(partition);
             return false;
-        } else if is_full && !copy.is_in_step() {
+        } else if is_full && !copy.is_applying_atomically() {
             self.refuse_delta(turn, partition, ack);
             return true;
         }
@@ -129,9 +129,9 @@ impl Receiver<'_> {
             copy.cluster.roster.has_fenced(&dot.actor)
                 || self.local.view.as_ref().is_some_and(|view| !view.alive.contains(&dot.actor.node))
         };
-        let pulls_now = copy.can_pull() && copy.clock().lacking(needs).last_dots().any(has_silent_author);
+        let pulls_now = copy.can_pull() && copy.clock().lacking(dependencies).last_dots().any(has_silent_author);
         self.local.transact_or_warn(turn, partition, |p, txn| {
-            p.hold(txn, needs, changes);
+            p.hold(txn, dependencies, changes);
             Ok(())
         });
         self.state.waiting.held_bytes += estimated_bytes(changes);
@@ -168,10 +168,10 @@ impl Receiver<'_> {
         }
     }
 
-    /// Applies what has stopped waiting in a partition, up to one slice. A step that has begun goes on at its own pace.
+    /// Applies what has stopped waiting in a partition, up to one slice. An atomic apply that has begun goes on at its own pace.
     pub(super) fn apply_waiting(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(copy) = self.local.partitions.get(partition).filter(|copy| copy.has_waiting()) else { return };
-        if copy.is_in_step() {
+        if copy.is_applying_atomically() {
             self.state.waiting.mark_ready(partition);
         } else {
             let mut bytes_left = self.local.settings.answer_bytes;
@@ -251,7 +251,7 @@ impl Receiver<'_> {
         None
     }
 
-    /// Ends a step that the store has failed, so that requests do not wait for it for ever.
+    /// Ends an atomic apply that the store has failed, so that requests do not wait for it for ever.
     fn abandon_transfers(&mut self, turn: &mut TurnState<'_>, partition: PartitionId, error: &dyn std::fmt::Display) {
         turn.out.push(Action::Alarm(format!("partition {partition}: {error}")));
         self.local.transact_or_warn(turn, partition, |p, txn| {

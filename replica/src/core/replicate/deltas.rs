@@ -62,8 +62,8 @@ impl Replication {
         if !changes.is_empty() {
             // This delta must not overtake earlier ones that are still in a bundle.
             self.bundles.send_before(partition, turn.out);
-            let needs = local.take_delta_needs(partition);
-            self.send_to_replicas(local, turn, partition, Some(&needs), changes, |_| true);
+            let dependencies = local.take_delta_dependencies(partition);
+            self.send_to_replicas(local, turn, partition, Some(&dependencies), changes, |_| true);
         }
     }
 
@@ -72,7 +72,7 @@ impl Replication {
         local: &Local,
         turn: &mut TurnState<'_>,
         partition: PartitionId,
-        needs: Option<&Residual>,
+        dependencies: Option<&Residual>,
         changes: &[Change],
         is_recipient: impl Fn(&NodeId) -> bool,
     ) {
@@ -81,7 +81,7 @@ impl Replication {
             if node == local.me.node || !is_recipient(&node) {
                 continue;
             }
-            let delta = Delivery::UNACKNOWLEDGED.message(partition, needs.cloned(), changes.to_vec());
+            let delta = Delivery::UNACKNOWLEDGED.message(partition, dependencies.cloned(), changes.to_vec());
             turn.out.push(Action::Send(node, delta));
         }
     }

@@ -63,12 +63,12 @@ impl Replication {
         local: &Local,
         turn: &mut TurnState<'_>,
         route: Route,
-        needs: &Residual,
+        dependencies: &Residual,
         changes: &[Change],
     ) {
         for (relay, rest) in local.view.iter().flat_map(|view| view.relays(route)) {
             let delivery = if rest.is_empty() { Delivery::UNACKNOWLEDGED } else { Delivery::Relay(rest.into_vec()) };
-            let delta = Message::OrderedDelta(route.partition, delivery, needs.clone(), changes.to_vec());
+            let delta = Message::OrderedDelta(route.partition, delivery, dependencies.clone(), changes.to_vec());
             turn.out.push(Action::Send(relay, delta));
         }
     }
@@ -94,7 +94,10 @@ impl Replication {
         let mut unconfirmed = self.zone_lag_samples.unconfirmed_clocks.remove(&partition).unwrap_or_default();
         unconfirmed.retain(|zone, (clock, _)| copy.holds_anything() && is_missing(zone, clock));
         for zone in remote().map(|node| view.zone(node)) {
-            if let Some(now_ms) = now_ms.filter(|_| !unconfirmed.contains_key(zone) && is_missing(zone, copy.clock())) {
+            if let Some(now_ms) = now_ms
+                && !unconfirmed.contains_key(zone)
+                && is_missing(zone, copy.clock())
+            {
                 unconfirmed.insert(zone.to_owned(), (copy.clock().clone(), now_ms));
             }
         }

@@ -126,8 +126,10 @@ impl CrossJob {
         let outcome =
             spanned.unavailable_partition.is_none().then(|| written.map(|reply| into_written(reply, pending)));
         let mut edits_by_core = vec![Edits::new(); self.shares.len()];
-        for ((copies, table), edits) in self.shares.iter_mut().zip(&mut edits_by_core).filter(|_| !self.uses_wal) {
-            copies.iter_mut().for_each(|copy| take_edits(copy, table.get_mut(), edits));
+        if !self.uses_wal {
+            for ((copies, table), edits) in self.shares.iter_mut().zip(&mut edits_by_core) {
+                copies.iter_mut().for_each(|copy| take_edits(copy, table.get_mut(), edits));
+            }
         }
         CrossJobResult { job: self, outcome, spanned, edits_by_core }
     }
@@ -273,8 +275,10 @@ impl Core {
         }
         let env = Self::shared_env(cores, now);
         let procedures = Arc::clone(&cores[0].local.procedures);
-        let budget =
-            cores[0].local.settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call));
+        let budget = match cores[0].local.settings.job_records {
+            Some(records) if may_be_job && procedures.may_become_job(&call.call) => Some(records),
+            _ => None,
+        };
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
         if budget.is_none_or(|records| call.call.len() as u64 / CALL_BYTES_PER_RECORD <= records) {
             let reach = Reach { home: call.partitions[0], locate: &*call.locate, busy: &busy };
@@ -314,17 +318,19 @@ impl Core {
         let is_valid = |(core, (copies, _)): (&&mut Core, &(Partitions, _))| {
             copies.iter().all(|copy| core.local.is_reservation_valid(copy.id))
         };
-        let Some(outcome) = outcome.filter(|_| cores.iter().zip(&job.shares).all(is_valid)) else {
+        let Some(outcome) = outcome else { return Crossed::Busy };
+        if !cores.iter().zip(&job.shares).all(is_valid) {
             return Crossed::Busy;
-        };
-        let results = cores.iter_mut().zip(job.shares).zip(edits_by_core).filter(|_| outcome.is_ok());
-        for ((core, (copies, table)), edits) in results {
-            for changed in copies.into_boxes() {
-                if let Some(copy) = core.local.partitions.get_mut(changed.id) {
-                    copy.replace_with(*changed);
+        }
+        if outcome.is_ok() {
+            for ((core, (copies, table)), edits) in cores.iter_mut().zip(job.shares).zip(edits_by_core) {
+                for changed in copies.into_boxes() {
+                    if let Some(copy) = core.local.partitions.get_mut(changed.id) {
+                        copy.replace_with(*changed);
+                    }
                 }
+                core.local.adopt(table.into_inner(), edits);
             }
-            core.local.adopt(table.into_inner(), edits);
         }
         let crossed = Self::commit_across(cores, now, &job.call, outcome, &spanned, store);
         cores.iter_mut().for_each(|core| core.local.recompute_usage());

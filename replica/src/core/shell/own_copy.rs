@@ -26,6 +26,6 @@ impl Core {
         let mut txn = Txn::new(store, &self.local.table);
         txn.set_budget(self.local.settings.job_records);
         let result = copy.read_keys(&mut txn, env, read).ok();
-        result.filter(|_| !txn.is_over_budget())
+        if txn.is_over_budget() { None } else { result }
     }
 }

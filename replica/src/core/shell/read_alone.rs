@@ -24,7 +24,8 @@ impl Core {
         let may_be_read =
             is_alone && self.local.can_be_read_now(partition) && self.local.unflushed_batch_of(partition).is_none();
         let is_procedure_call = matches!(read, Read::Call(_));
-        if !may_be_read || is_procedure_call || request.session.is_some() || request.quorum.need(1).max_count() > 1 {
+        let may_wait = request.session.is_some() || request.quorum.need(1).max_count() > 1;
+        if !may_be_read || is_procedure_call || may_wait {
             return None;
         }
         let copy = self.local.partitions.get(partition)?;

@@ -163,7 +163,7 @@ impl Core {
     /// Returns whether this node would now answer from its copy as an owner.
     #[cfg(feature = "world")]
     pub(crate) fn shows_copy(&self, partition: PartitionId) -> bool {
-        self.local.is_readable_owner(partition) && !self.local.is_in_step(partition)
+        self.local.is_readable_owner(partition) && !self.local.is_applying_atomically(partition)
     }
 
     /// Returns the bytes that this node has of a partition. While it is being streamed here, also returns an estimate of its
@@ -176,10 +176,10 @@ impl Core {
         Some((bytes, share.map(|share| (bytes as f64 / share) as u64)))
     }
 
-    /// Returns whether a partition's requests wait for work that ends by itself: a job, or the slices of a step.
+    /// Returns whether a partition's requests wait for work that ends by itself: a job, or the slices of an atomic apply.
     #[must_use]
     pub fn has_long_work(&self) -> bool {
-        !self.local.jobs.is_idle() || self.receiver.has_step_under_way(&self.local)
+        !self.local.jobs.is_idle() || self.receiver.has_atomic_apply_under_way(&self.local)
     }
 
     /// Adds up the keys of the partitions whose counts are in memory. Returns the others, which need an [`Operation::Census`].
@@ -191,7 +191,8 @@ impl Core {
                 .view
                 .as_ref()
                 .is_some_and(|view| view.replicas(copy.id).serving.contains(&self.local.me.node));
-            is_serving && !copy.catch_up.may_be_stale && copy.is_whole() && !self.local.jobs.is_busy(copy.id)
+            let has_caught_up = copy.is_whole() && !copy.catch_up.may_be_stale;
+            is_serving && has_caught_up && !self.local.jobs.is_busy(copy.id)
         };
         let others =
             self.local.partitions.iter().filter(|copy| !(is_current(copy) && copy.add_known_census(sum, wall_ms)));

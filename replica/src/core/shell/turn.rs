@@ -156,11 +156,10 @@ impl<'t> Turn<'t> {
         let Self { core, state } = self;
         // Only a request can start a new incarnation when the dots run out.
         let has_dots = |copy: &Partition| copy.minted() < MAX_RUN_EVENTS / 2;
-        if !core.executes_at_once()
-            || core.local.jobs.is_busy(partition)
-            || !core.local.can_be_read_now(partition)
-            || !core.local.partitions.get(partition).is_some_and(has_dots)
-        {
+        if !core.executes_at_once() || core.local.jobs.is_busy(partition) {
+            return Err(Declined::NeedsRequest);
+        }
+        if !core.local.can_be_read_now(partition) || !core.local.partitions.get(partition).is_some_and(has_dots) {
             return Err(Declined::NeedsRequest);
         }
         let mut pending = PendingWrite::with_notes(core.local.env(state.now), core.local.procedures.is_watched());

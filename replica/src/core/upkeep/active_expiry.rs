@@ -68,12 +68,15 @@ impl Upkeep<'_> {
     ) -> Option<(u64, Sweep)> {
         let replicas = view.replicas(copy.id);
         // While this node catches up, another one coordinates the writes.
-        if self.local.needs_incarnation
-            || copy.catch_up.may_be_stale
-            || !copy.is_whole()
-            || view.coordinator(copy.id) != Some(self.local.me.node)
-            || copy.stand_ins_with_data().any(|it| view.alive.contains(&it))
-        {
+        let is_catching_up = copy.catch_up.may_be_stale || !copy.is_whole();
+        if is_catching_up || self.local.needs_incarnation {
+            return None;
+        }
+        if view.coordinator(copy.id) != Some(self.local.me.node) {
+            return None;
+        }
+        // A stand-in may hold a longer TTL.
+        if copy.stand_ins_with_data().any(|it| view.alive.contains(&it)) {
             return None;
         }
         // With a majority, the TTLs of a late node that is back are on their way.
@@ -102,7 +105,8 @@ impl Upkeep<'_> {
     /// The sweep that the clocks received from other replicas allow now, if a key is due by it.
     fn due_sweep(&self, view: &View, copy: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
         let synced_ms = |node: &NodeId| {
-            copy.peers.get(node).filter(|_| copy.has_caught_up_with(node)).map(|peer| peer.last_report_wall_ms)
+            let peer = copy.peers.get(node)?;
+            copy.has_caught_up_with(node).then_some(peer.last_report_wall_ms)
         };
         self.sweep_limit(view, copy, now_ms, synced_ms).filter(|(until_ms, _)| copy.may_expire(*until_ms))
     }

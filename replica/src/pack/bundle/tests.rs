@@ -51,11 +51,15 @@ fn changes(first_counter: u64) -> Vec<Change> {
 /// Returns a bundle with every kind of item, and the messages that it stands for.
 fn sample() -> (Bundle, Vec<Message>) {
     let (mut bundle, mut delta) = (BundlePacker::default(), DeltaPacker::default());
-    let (all, needs) = (changes(10), Residual::from(Context::from_iter([dot(3, 1)])));
+    let (all, dependencies) = (changes(10), Residual::from(Context::from_iter([dot(3, 1)])));
     all.iter().for_each(|change| delta.add_change(change));
-    bundle.add_delta(partition(1), Ticket(1), Recipient::AcksToSender, &mut delta, &needs);
-    let mut messages =
-        vec![Message::OrderedDelta(partition(1), Delivery::Acknowledge(Ticket(1), AckLevel::Memory), needs, all)];
+    bundle.add_delta(partition(1), Ticket(1), Recipient::AcksToSender, &mut delta, &dependencies);
+    let mut messages = vec![Message::OrderedDelta(
+        partition(1),
+        Delivery::Acknowledge(Ticket(1), AckLevel::Memory),
+        dependencies,
+        all,
+    )];
 
     let (one, third) = (changes(20)[..1].to_vec(), dot(3, 1).actor.node);
     delta.clear();

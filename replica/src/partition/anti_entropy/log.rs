@@ -197,7 +197,7 @@ impl Partition {
 
     fn prune_all_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         // Requests wait behind the slices of a catch-up already, so the pruning follows it.
-        if self.log.has_prunable() && !self.is_in_step() {
+        if self.log.has_prunable() && !self.is_applying_atomically() {
             let pruned = self.prune_log(txn, &self.log.prunable_dots.clone())?;
             self.log.prunable_dots = self.log.prunable_dots.minus(&pruned);
         }

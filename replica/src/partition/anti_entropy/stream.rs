@@ -82,7 +82,7 @@ impl Partition {
                 break;
             }
         }
-        let upto = upto.or_else(|| after.clone()).filter(|_| more);
+        let upto = if more { upto.or_else(|| after.clone()) } else { None };
         if !more {
             self.end_pages(to.node);
         }

@@ -30,7 +30,11 @@ impl Partition {
         let is_long = procedures.page_is_long();
         let mut next = Some(from);
         let mut left = count;
-        while let Some(from) = next.filter(|_| left > 0 && (left == count || !is_long())) {
+        while let Some(from) = next {
+            let is_first_batch = left == count;
+            if left == 0 || (!is_first_batch && is_long()) {
+                break;
+            }
             let (keys, following) = self.page(txn, from, left.min(KEYS_PER_BATCH), false, env.wall_ms)?;
             next = following;
             left = left.saturating_sub(KEYS_PER_BATCH);

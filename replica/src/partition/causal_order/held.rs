@@ -1,4 +1,4 @@
-//! Held deltas: those whose needs are not met wait in the store, in the order of their dots.
+//! Held deltas: those whose dependencies are not met wait in the store, in the order of their dots.
 //!
 //! A held delta may have been acknowledged. So it survives a restart, and is deleted only once it is applied.
 
@@ -8,8 +8,8 @@ use crate::error::StoreError;
 use crate::id::{Dot, PartitionId};
 use crate::message::Change;
 use crate::partition::Partition;
+use crate::partition::causal_order::dependencies::{previous_dot, with_previous_dot};
 use crate::partition::causal_order::merge::Merged;
-use crate::partition::causal_order::needs::{previous_dot, with_previous_dot};
 use crate::partition::causal_order::waiting::HeldDeltas;
 use crate::record::{self, DotTable};
 use crate::store::Txn;
@@ -18,14 +18,14 @@ use crate::vector_clock::Context;
 /// The start of a held delta's record.
 struct Head {
     last: Dot,
-    needs: Context,
+    dependencies: Context,
 }
 
 impl Head {
     /// Decodes the start of the record with this first dot, without its changes.
     fn of(first: &Dot, record: &[u8]) -> Option<Self> {
-        let ((counter, needs), _) = postcard::take_from_bytes(record::check_version(record).ok()?).ok()?;
-        Some(Self { last: Dot { counter, ..*first }, needs: with_previous_dot(&needs, first) })
+        let ((counter, dependencies), _) = postcard::take_from_bytes(record::check_version(record).ok()?).ok()?;
+        Some(Self { last: Dot { counter, ..*first }, dependencies: with_previous_dot(&dependencies, first) })
     }
 }
 
@@ -61,8 +61,8 @@ fn dots_between(first: &Dot, last: &Dot) -> Context {
 
 impl Partition {
     /// Returns whether the delta that begins with `first` must wait.
-    pub(crate) fn must_hold(&self, needs: &Context, first: &Dot) -> bool {
-        !self.are_met(needs, first) && !self.is_eager() && !self.meta.clock.contains(first)
+    pub(crate) fn must_hold(&self, dependencies: &Context, first: &Dot) -> bool {
+        !self.are_met(dependencies, first) && !self.applies_on_arrival() && !self.meta.clock.contains(first)
     }
 
     pub(crate) fn held_bytes(&self) -> u64 {
@@ -74,30 +74,31 @@ impl Partition {
     }
 
     /// Stores a delta, unless it is held already.
-    pub(crate) fn hold(&mut self, txn: &mut Txn<'_>, needs: &Context, changes: &[Change]) {
+    pub(crate) fn hold(&mut self, txn: &mut Txn<'_>, dependencies: &Context, changes: &[Change]) {
         let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return };
         if changes.iter().any(|change| self.held.dots.contains(&change.dot)) {
             return;
         }
-        let record = record::encode(&(last.dot.counter, needs, changes));
+        let record = record::encode(&(last.dot.counter, dependencies, changes));
         self.held.dots.insert_stretch(&first.dot, &last.dot);
         self.held.bytes += record.len() as u64;
         txn.put(&DotTable::Held.record(self.id, &first.dot), &record);
     }
 
-    /// Applies a delta, and remembers those of its needs that are not met.
+    /// Applies a delta, and remembers those of its dependencies that are not met.
     pub(crate) fn apply_ordered(
         &mut self,
         txn: &mut Txn<'_>,
-        needs: Option<&Context>,
+        dependencies: Option<&Context>,
         changes: &[Change],
     ) -> Result<Merged, StoreError> {
-        if let (Some(needs), Some(first)) = (needs, changes.first())
-            && self.is_eager()
-            && !self.are_met(needs, &first.dot)
-            && !self.meta.clock.contains(&first.dot)
+        if self.applies_on_arrival()
+            && let (Some(dependencies), Some(first)) = (dependencies, changes.first())
         {
-            self.add_needs(&with_previous_dot(needs, &first.dot));
+            let is_new = !self.meta.clock.contains(&first.dot);
+            if is_new && !self.are_met(dependencies, &first.dot) {
+                self.add_dependencies(&with_previous_dot(dependencies, &first.dot));
+            }
         }
         self.apply_delta(txn, changes)
     }
@@ -106,21 +107,21 @@ impl Partition {
     pub(super) fn next_held(&mut self, txn: &Txn<'_>) -> Result<Option<Dot>, StoreError> {
         let mut unread = Vec::new();
         for (first, _) in self.held.dots.stretches() {
-            let is_in_step = self.waiting.step_goal.as_ref().is_some_and(|goal| goal.contains(&first));
-            if self.is_eager() || is_in_step || self.meta.clock.contains(&first) {
+            let is_applying_atomically = self.waiting.apply_goal.as_ref().is_some_and(|goal| goal.contains(&first));
+            if self.applies_on_arrival() || is_applying_atomically || self.meta.clock.contains(&first) {
                 return Ok(Some(first));
             }
             match self.held.blocked.get(&first) {
-                Some(needs) if self.unmet(needs).is_empty() => return Ok(Some(first)),
+                Some(dependencies) if self.unmet(dependencies).is_empty() => return Ok(Some(first)),
                 None if previous_dot(&first).is_none_or(|dot| self.is_met(&dot)) => unread.push(first),
                 _ => {}
             }
         }
         for first in unread {
             let record = txn.get(&DotTable::Held.record(self.id, &first))?;
-            let needs = record.and_then(|record| Head::of(&first, &record)).map(|head| head.needs);
-            match needs.filter(|needs| !self.unmet(needs).is_empty()) {
-                Some(needs) => self.held.blocked.insert(first, needs),
+            let dependencies = record.and_then(|record| Head::of(&first, &record)).map(|head| head.dependencies);
+            match dependencies.filter(|dependencies| !self.unmet(dependencies).is_empty()) {
+                Some(dependencies) => self.held.blocked.insert(first, dependencies),
                 None => return Ok(Some(first)),
             };
         }
@@ -132,14 +133,14 @@ impl Partition {
         let path = DotTable::Held.record(self.id, first);
         let record = txn.get(&path)?.unwrap_or_default();
         txn.remove(&path);
-        let Ok((counter, needs, changes)) = record::decode::<(u64, Context, Vec<Change>)>(&record) else {
+        let Ok((counter, dependencies, changes)) = record::decode::<(u64, Context, Vec<Change>)>(&record) else {
             self.abandon_transfers(txn);
             // The damaged record does not say which dots it had.
             self.held = HeldDeltas::load(self.id, txn)?;
             return Ok((None, record.len()));
         };
         txn.check_budget(changes.len() as u64)?;
-        let merged = self.apply_ordered(txn, Some(&needs), &changes)?;
+        let merged = self.apply_ordered(txn, Some(&dependencies), &changes)?;
         // The summary is not rolled back, so it changes last.
         txn.check_budget(0)?;
         self.held.dots = self.held.dots.minus(&dots_between(first, &Dot { counter, ..*first }));
@@ -148,7 +149,7 @@ impl Partition {
         Ok((Some(merged), record.len()))
     }
 
-    /// Returns the first held deltas that have any of these events, each paired with its needs. Only a single delta may
+    /// Returns the first held deltas that have any of these events, each paired with its dependencies. Only a single delta may
     /// exceed `max_bytes`. Damaged ones are left out.
     pub(super) fn read_held(
         &self,
@@ -173,36 +174,36 @@ impl Partition {
             if bytes > max_bytes && !deltas.is_empty() {
                 return ControlFlow::Break(());
             }
-            if let Ok((_, needs, changes)) = record::decode::<(u64, Context, Vec<Change>)>(record) {
-                deltas.push((needs, changes));
+            if let Ok((_, dependencies, changes)) = record::decode::<(u64, Context, Vec<Change>)>(record) {
+                deltas.push((dependencies, changes));
             }
             ControlFlow::Continue(())
         })?;
         Ok(deltas)
     }
 
-    /// Returns the needs of the held deltas that have any of these events. O(held deltas).
-    pub(super) fn needs_of_held(&self, txn: &Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        let mut needs = Context::new();
+    /// Returns the dependencies of the held deltas that have any of these events. O(held deltas).
+    pub(super) fn dependencies_of_held(&self, txn: &Txn<'_>, events: &Context) -> Result<Context, StoreError> {
+        let mut dependencies = Context::new();
         if self.held.dots.intersection(events).is_empty() {
-            return Ok(needs);
+            return Ok(dependencies);
         }
         scan_held(self.id, txn, |first, head, _| {
             if let Some(head) = head.filter(|head| !dots_between(&first, &head.last).intersection(events).is_empty()) {
-                needs.insert_stretch(&Dot { counter: 1, ..first }, &head.last);
-                needs.union(&head.needs);
+                dependencies.insert_stretch(&Dot { counter: 1, ..first }, &head.last);
+                dependencies.union(&head.dependencies);
             }
         })?;
-        Ok(needs)
+        Ok(dependencies)
     }
 
     /// Returns the events that held deltas are known to need: their authors' earlier ones, and those read so far.
-    pub(super) fn known_needs_of_held(&self) -> Context {
-        let mut needs = Context::new();
+    pub(super) fn known_dependencies_of_held(&self) -> Context {
+        let mut dependencies = Context::new();
         for (first, last) in self.held.dots.stretches() {
-            needs.insert_stretch(&Dot { counter: 1, ..first }, &last);
+            dependencies.insert_stretch(&Dot { counter: 1, ..first }, &last);
         }
-        self.held.blocked.values().for_each(|of_delta| needs.union(of_delta));
-        needs
+        self.held.blocked.values().for_each(|of_delta| dependencies.union(of_delta));
+        dependencies
     }
 }

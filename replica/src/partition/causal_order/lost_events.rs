@@ -5,7 +5,7 @@
 //! event to a member that has already answered. Each round has its own ticket, because an older answer could be from
 //! before the event.
 //!
-//! A member has an event if its clock, its current step or a held delta contains it. No pull brings a held delta, and two
+//! A member has an event if its clock, its current atomic apply or a held delta contains it. No pull brings a held delta, and two
 //! members may each hold one that the other needs. So a member answers with the wanted deltas that it holds.
 //!
 //! A seal (`crate::context`) does not count: it covers the lost events of earlier incarnations too, and no pull brings those.
@@ -44,11 +44,11 @@ fn without_seals(clock: &Context) -> Context {
 }
 
 impl Partition {
-    /// Returns the needs that no piece here meets, and that no peer has reported.
-    fn unsupplied_needs(&self) -> Context {
-        let mut needs = self.known_needs_of_held();
-        needs.union(&self.waiting.needs);
-        self.waiting.transfers.values().for_each(|transfer| needs.union(&transfer.needs));
+    /// Returns the dependencies that no piece here meets, and that no peer has reported.
+    fn unsupplied_dependencies(&self) -> Context {
+        let mut dependencies = self.known_dependencies_of_held();
+        dependencies.union(&self.waiting.dependencies);
+        self.waiting.transfers.values().for_each(|transfer| dependencies.union(&transfer.dependencies));
         let mut supplied = self.waiting.released.clone();
         if let Some(release) = self.waiting.transfers.get(&self.me.node) {
             supplied.union(&release.dots);
@@ -56,12 +56,12 @@ impl Partition {
         for peer in self.peers.values().filter(|peer| peer.has_fresh_report) {
             supplied.union(&without_seals(&peer.clock));
         }
-        self.received_dots().lacking(&needs).minus(&supplied)
+        self.received_dots().lacking(&dependencies).minus(&supplied)
     }
 
     /// Starts or continues the search. Returns its ticket and the members to ask. `new_ticket` is for a new round.
     pub(crate) fn survey_members(&mut self, new_ticket: Ticket, now_ms: u64) -> Option<(Ticket, Vec<NodeId>)> {
-        let unsupplied = self.unsupplied_needs();
+        let unsupplied = self.unsupplied_dependencies();
         self.survey.take_if(|survey| survey.wanted.intersection(&unsupplied).is_empty());
         if unsupplied.is_empty() {
             return None;
@@ -107,9 +107,9 @@ impl Partition {
             return false;
         };
         let mut found = Context::new();
-        for (needs, changes) in deltas {
+        for (dependencies, changes) in deltas {
             if changes.iter().any(|change| survey.wanted.contains(&change.dot)) {
-                self.hold(txn, needs, changes);
+                self.hold(txn, dependencies, changes);
                 found.extend(changes.iter().map(|change| change.dot));
             }
         }
@@ -144,16 +144,16 @@ impl Partition {
         let lost = survey.wanted.minus(&without_seals(&survey.reported));
         let reported = std::mem::take(&mut survey.reported);
         self.survey = None;
-        if lost.is_empty() || self.is_in_step() {
+        if lost.is_empty() || self.is_applying_atomically() {
             return false;
         }
-        // The needs of a lost event are lost with it, so everything that any member has takes their place.
+        // The dependencies of a lost event are lost with it, so everything that any member has takes their place.
         let me = self.me.node;
         let incarnation = self.cluster.roster.incarnations.get(&me).copied();
         let empty = Transfer { incarnation, ..Transfer::default() };
         let release = self.waiting_mut().transfers.entry(me).or_insert(empty);
         release.dots.union(&lost);
-        release.needs.union(&reported);
+        release.dependencies.union(&reported);
         self.catch_up.may_close_transfer = true;
         true
     }

@@ -71,7 +71,7 @@ impl Partition {
         merged
     }
 
-    /// Applies a packed delta whose needs are met. Its plain changes are not unpacked. Returns its last timestamp too.
+    /// Applies a packed delta whose dependencies are met. Its plain changes are not unpacked. Returns its last timestamp too.
     ///
     /// # Errors
     /// The store has failed, the delta is damaged, or a change is not `is_valid`.

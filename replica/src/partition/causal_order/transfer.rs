@@ -1,7 +1,7 @@
-//! Transfers: pages wait in the store until their needs are met, and are then applied as one step.
+//! Transfers: pages wait in the store until their dependencies are met, and are then applied atomically.
 //!
 //! A page needs its source's clock, and whatever that copy needs itself. Held deltas count towards both, so a transfer
-//! ends although its source keeps writing. A step depends on no other node, and goes on after a restart.
+//! ends although its source keeps writing. An atomic apply depends on no other node, and goes on after a restart.
 
 use std::collections::BTreeSet;
 
@@ -32,15 +32,15 @@ impl Partition {
         }
     }
 
-    /// Returns whether no pull, stream or step is under way.
+    /// Returns whether no pull, stream or atomic apply is under way.
     pub(crate) fn can_pull(&self) -> bool {
-        self.inbound().is_none() && self.catch_up.pending_pull.is_none() && !self.is_in_step()
+        self.inbound().is_none() && self.catch_up.pending_pull.is_none() && !self.is_applying_atomically()
     }
 
     /// Returns whether a transfer of more than one page is being received or applied.
     pub(crate) fn is_far_behind(&self) -> bool {
         let has_pages = |(source, _)| self.waiting.transfers.get(&source).is_some_and(|it| it.pages.end > 1);
-        self.inbound().is_some() || self.is_in_step() || self.catch_up.pending_pull.is_some_and(has_pages)
+        self.inbound().is_some() || self.is_applying_atomically() || self.catch_up.pending_pull.is_some_and(has_pages)
     }
 
     /// Returns whether all these events have arrived, and those that are not applied wait for some that no pull brings.
@@ -52,8 +52,9 @@ impl Partition {
         self.waiting.transfers.contains_key(&source)
     }
 
-    fn is_in_step_from(&self, source: NodeId) -> bool {
-        self.is_in_step() && self.waiting.transfers.get(&source).is_some_and(|transfer| transfer.is_admitted)
+    fn is_applying_transfer_of(&self, source: NodeId) -> bool {
+        self.is_applying_atomically()
+            && self.waiting.transfers.get(&source).is_some_and(|transfer| transfer.is_admitted)
     }
 
     /// Stores an answer to a pull, and returns whether it was expected. A late answer from before the partition was
@@ -63,23 +64,24 @@ impl Partition {
         txn: &mut Txn<'_>,
         source: NodeId,
         missing: Box<MissingKeys>,
-        needs: &Context,
+        dependencies: &Context,
     ) -> bool {
         if !self.is_pulling_from(source) || !self.known_for(source).covers(&missing.asked_with) {
             return false;
         }
         self.finish_pull(source);
-        if self.is_in_step_from(source) || self.waiting.transfers.get(&source).is_some_and(|it| it.is_streaming) {
+        if self.is_applying_transfer_of(source) || self.waiting.transfers.get(&source).is_some_and(|it| it.is_streaming)
+        {
             return false;
         }
         let dots = missing.keys.iter().flat_map(|key| &key.events).map(|(dot, _)| *dot).collect();
-        self.add_page(txn, source, &Page::Missing(missing), needs).dots.union(&dots);
+        self.add_page(txn, source, &Page::Missing(missing), dependencies).dots.union(&dots);
         true
     }
 
     /// Starts receiving a stream, which replaces the source's earlier pages. Returns whether it has started.
     pub(crate) fn begin_stream(&mut self, txn: &mut Txn<'_>, source: NodeId, now_ms: u64) -> bool {
-        if self.is_in_step_from(source) {
+        if self.is_applying_transfer_of(source) {
             return false;
         }
         self.discard_transfer(txn, source);
@@ -103,7 +105,7 @@ impl Partition {
         txn: &mut Txn<'_>,
         source: NodeId,
         range: Box<StreamedRange>,
-        needs: &Context,
+        dependencies: &Context,
         now_ms: u64,
     ) -> bool {
         let is_next = |stream: &&mut InboundStream| stream.source == source && stream.cursor == range.after;
@@ -118,13 +120,13 @@ impl Partition {
         stream.cursor.clone_from(&range.upto);
         stream.last_progress_ms = now_ms;
         let complete = self.catch_up.inbound_stream.take_if(|_| range.upto.is_none());
-        let transfer = self.add_page(txn, source, &Page::Range(range), needs);
+        let transfer = self.add_page(txn, source, &Page::Range(range), dependencies);
         transfer.is_streaming = complete.is_none();
         complete.iter().for_each(|stream| transfer.dots.union(&stream.start_clock));
         true
     }
 
-    fn add_page(&mut self, txn: &mut Txn<'_>, source: NodeId, page: &Page, needs: &Context) -> &mut Transfer {
+    fn add_page(&mut self, txn: &mut Txn<'_>, source: NodeId, page: &Page, dependencies: &Context) -> &mut Transfer {
         let id = self.id;
         let incarnation = self.cluster.roster.incarnations.get(&source).copied();
         self.cleanup.may_have_garbage = true;
@@ -132,8 +134,8 @@ impl Partition {
         let transfers = &mut self.waiting_mut().transfers;
         let transfer = transfers.entry(source).or_insert_with(|| Transfer { incarnation, ..Transfer::default() });
         transfer.clock.union(page.clock());
-        transfer.needs.union(needs);
-        // An eager copy takes the new needs before it applies the page.
+        transfer.dependencies.union(dependencies);
+        // A copy that applies on arrival takes the new dependencies before it applies the page.
         transfer.is_admitted = false;
         if matches!(page, Page::Range(_)) || !page.keys().is_empty() {
             let record = record::encode(page);
@@ -154,11 +156,11 @@ impl Partition {
         self.catch_up.inbound_stream.take_if(|stream| stream.source == source);
     }
 
-    /// Discards all pages after a piece was found damaged, since they may rely on it. An unfinished step leaves its goal
+    /// Discards all pages after a piece was found damaged, since they may rely on it. An unfinished atomic apply leaves its goal
     /// to be pulled.
     pub(crate) fn abandon_transfers(&mut self, txn: &mut Txn<'_>) {
-        if let Some(goal) = self.waiting_mut().step_goal.take() {
-            self.add_needs(&goal);
+        if let Some(goal) = self.waiting_mut().apply_goal.take() {
+            self.add_dependencies(&goal);
         }
         let sources: Vec<NodeId> = self.waiting.transfers.keys().copied().collect();
         sources.into_iter().for_each(|source| self.discard_transfer(txn, source));
@@ -167,17 +169,20 @@ impl Partition {
     /// Discards the transfers that cannot go on. Their sources still have the events, or have lost them.
     fn discard_obsolete_transfers(&mut self, txn: &mut Txn<'_>) {
         let is_obsolete = |(source, transfer): &(&NodeId, &Transfer)| {
-            let is_abandoned = transfer.is_streaming && self.inbound().is_none_or(|stream| stream.source != **source);
-            let has_restarted = self.cluster.roster.incarnations.get(source) != transfer.incarnation.as_ref();
             // Before the first view, no member is known.
             let has_view = !self.cluster.roster.incarnations.is_empty();
-            has_view && !self.is_in_step_from(**source) && (is_abandoned || has_restarted || !self.cluster.is_replica)
+            if !has_view || self.is_applying_transfer_of(**source) {
+                return false;
+            }
+            let is_abandoned = transfer.is_streaming && self.inbound().is_none_or(|stream| stream.source != **source);
+            let has_restarted = self.cluster.roster.incarnations.get(source) != transfer.incarnation.as_ref();
+            is_abandoned || has_restarted || !self.cluster.is_replica
         };
         let obsolete: Vec<NodeId> = self.waiting.transfers.iter().filter(is_obsolete).map(|(it, _)| *it).collect();
         obsolete.into_iter().for_each(|source| self.discard_transfer(txn, source));
     }
 
-    /// Returns the next piece to apply. Begins and ends steps, and adds the sources of finished transfers to `finished`.
+    /// Returns the next piece to apply. Begins and ends atomic applies, and adds the sources of finished transfers to `finished`.
     pub(crate) fn next_piece(
         &mut self,
         txn: &mut Txn<'_>,
@@ -198,7 +203,7 @@ impl Partition {
             }
             self.end_finished_transfers(finished);
             let sources = match () {
-                () if self.is_eager() => {
+                () if self.applies_on_arrival() => {
                     self.waiting.transfers.iter().filter(|(_, it)| !it.is_admitted).map(|(it, _)| *it).collect()
                 }
                 () if std::mem::take(&mut self.catch_up.may_close_transfer) => self.closed_transfers(txn)?,
@@ -214,40 +219,40 @@ impl Partition {
     fn end_finished_transfers(&mut self, finished: &mut Vec<NodeId>) {
         let is_finished =
             |transfer: &Transfer| transfer.is_admitted && transfer.pages.is_empty() && !transfer.is_streaming;
-        if self.is_in_step() || self.waiting.transfers.values().any(is_finished) {
+        if self.is_applying_atomically() || self.waiting.transfers.values().any(is_finished) {
             let waiting = self.waiting_mut();
             finished.extend(waiting.transfers.extract_if(.., |_, it| is_finished(it)).map(|(source, _)| source));
-            if let Some(goal) = waiting.step_goal.take() {
+            if let Some(goal) = waiting.apply_goal.take() {
                 debug_assert!(self.unmet(&goal).is_empty(), "a step meets its own needs");
-                self.add_needs(&goal);
+                self.add_dependencies(&goal);
             }
             self.catch_up.may_close_transfer = true;
         }
     }
 
-    /// Starts applying transfers: on arrival if the copy is eager, and otherwise as a step.
+    /// Starts applying transfers: on arrival, or else atomically.
     fn admit(&mut self, txn: &mut Txn<'_>, sources: BTreeSet<NodeId>) {
         let me = self.me.node;
-        let is_eager = self.is_eager();
+        let applies_on_arrival = self.applies_on_arrival();
         let mut goal = Context::new();
         for source in sources {
             let waiting = self.waiting_mut();
             let Some(transfer) = waiting.transfers.get_mut(&source) else { continue };
             transfer.is_admitted = true;
             goal.union(&transfer.clock);
-            goal.union(&transfer.needs);
+            goal.union(&transfer.dependencies);
             if source == me {
                 waiting.released.union(&transfer.dots);
             }
-            if !is_eager && transfer.is_streaming {
+            if !applies_on_arrival && transfer.is_streaming {
                 // Deltas have brought all that the stream was to bring.
                 self.discard_transfer(txn, source);
             }
         }
-        if is_eager { self.add_needs(&goal) } else { self.waiting_mut().step_goal = Some(goal) }
+        if applies_on_arrival { self.add_dependencies(&goal) } else { self.waiting_mut().apply_goal = Some(goal) }
     }
 
-    /// Returns the sources of the largest set of transfers whose needs are met by the clock, held deltas and each other.
+    /// Returns the sources of the largest set of transfers whose dependencies are met by the clock, held deltas and each other.
     fn closed_transfers(&mut self, txn: &Txn<'_>) -> Result<BTreeSet<NodeId>, StoreError> {
         let mut sources: BTreeSet<NodeId> = self.waiting.transfers.keys().copied().collect();
         while !sources.is_empty() {
@@ -261,11 +266,11 @@ impl Partition {
             let missing = |events: &Context| known.lacking(events).minus(&releasing);
             let is_open = |source: &&NodeId| {
                 let transfer = &self.waiting.transfers[*source];
-                !missing(&transfer.clock).is_empty() || !self.waiting.released.covers(&missing(&transfer.needs))
+                !missing(&transfer.clock).is_empty() || !self.waiting.released.covers(&missing(&transfer.dependencies))
             };
             if let Some(source) = sources.iter().find(is_open).copied() {
                 sources.remove(&source);
-            } else if !self.extend_needs(txn, &sources)? {
+            } else if !self.extend_dependencies(txn, &sources)? {
                 break;
             }
         }
@@ -274,16 +279,16 @@ impl Partition {
 
     /// Adds to each transfer's needs those of the held deltas that it relies on, and returns whether any has grown. A node
     /// of an earlier release may have applied a delta without what that needs.
-    fn extend_needs(&mut self, txn: &Txn<'_>, sources: &BTreeSet<NodeId>) -> Result<bool, StoreError> {
+    fn extend_dependencies(&mut self, txn: &Txn<'_>, sources: &BTreeSet<NodeId>) -> Result<bool, StoreError> {
         let mut has_grown = false;
         for source in sources {
             let Some(transfer) = self.waiting.transfers.get(source) else { continue };
             let mut relied_on = transfer.clock.minus(&transfer.dots);
-            relied_on.union(&transfer.needs);
-            let more = self.unmet(&self.needs_of_held(txn, &relied_on)?);
-            if !transfer.needs.covers(&more) {
+            relied_on.union(&transfer.dependencies);
+            let more = self.unmet(&self.dependencies_of_held(txn, &relied_on)?);
+            if !transfer.dependencies.covers(&more) {
                 has_grown = true;
-                self.waiting_mut().transfers.entry(*source).and_modify(|transfer| transfer.needs.union(&more));
+                self.waiting_mut().transfers.entry(*source).and_modify(|transfer| transfer.dependencies.union(&more));
             }
         }
         Ok(has_grown)

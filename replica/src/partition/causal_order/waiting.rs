@@ -1,18 +1,18 @@
 //! The state that keeps a copy in causal order: what it needs, and the pieces that wait to be applied.
 //!
-//! A *piece* is a delta or a page from another replica. Its *needs* are the events that must be shown with it. A copy is
-//! *whole* if its clock covers the needs of every piece that it has applied. An owner keeps its copy whole: a delta with
-//! unmet needs is *held*, and pages are collected in a *transfer*. Both wait in the store. Pieces that meet each other's
-//! needs are applied as one *step*, during which the copy is not read. (Model: `tests/tests/models/causal_order.rs`.)
+//! A *piece* is a delta or a page from another replica. Its *dependencies* are the events that must be shown with it. A copy is
+//! *whole* if its clock covers the dependencies of every piece that it has applied. An owner keeps its copy whole: a delta with
+//! unmet dependencies is *held*, and pages are collected in a *transfer*. Both wait in the store. Pieces that meet each other's
+//! dependencies become visible in one *atomic apply*, during which the copy is not read. (Model: `tests/tests/models/causal_order.rs`.)
 //!
 //! A delta needs its author's previous event, and what the author has applied of others since. Only the second part is
 //! sent, and it is usually empty. A page needs its source's clock, and whatever the source's own copy needs.
 //!
 //! Each source has its own transfer, so a failed source blocks no other. A pull leaves out held deltas and that
 //! source's earlier pages, so a transfer ends under load. Pages grow if they go to another zone, or if the backlog does
-//! not shrink. A step is recorded, so it goes on after a crash without any other node.
+//! not shrink. An atomic apply is recorded, so it goes on after a crash without any other node.
 //!
-//! A stand-in or bootstrapping copy applies everything on arrival, and stores its unmet needs. A bootstrap ends only
+//! A stand-in or bootstrapping copy applies everything on arrival, and stores its unmet dependencies. A bootstrap ends only
 //! when there are none.
 
 use std::collections::BTreeMap;
@@ -27,14 +27,14 @@ use crate::vector_clock::Context;
 /// The stored part. It changes in the same batch as the clock and the cells.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::partition) struct Waiting {
-    /// The unmet needs of the pieces that were applied on arrival.
-    pub(in crate::partition) needs: Context,
+    /// The unmet dependencies of the pieces that were applied on arrival.
+    pub(in crate::partition) dependencies: Context,
     /// Events that no member had, and that count as met.
     pub(super) released: Context,
     /// The transfers by their sources. That of this node has no pages, and delivers released events.
     pub(super) transfers: BTreeMap<NodeId, Transfer>,
-    /// During a step: the events that the clock will cover at its end.
-    pub(super) step_goal: Option<Context>,
+    /// During an atomic apply: the events that the clock will cover at its end.
+    pub(super) apply_goal: Option<Context>,
     pub(in crate::partition) floor: Option<StreamFloor>,
 }
 
@@ -47,8 +47,8 @@ pub(in crate::partition) struct Transfer {
     pub(in crate::partition) dots: Context,
     /// The source's clock. The source has these events, so no release stands in for them.
     pub(in crate::partition) clock: Context,
-    /// The events that the source's copy lacks itself, and the needs of the held deltas among those.
-    pub(in crate::partition) needs: Context,
+    /// The events that the source's copy lacks itself, and the dependencies of the held deltas among those.
+    pub(in crate::partition) dependencies: Context,
     /// The numbers of the stored pages.
     pub(in crate::partition) pages: Range<u64>,
     /// The size of the stored pages.
@@ -87,11 +87,11 @@ pub(crate) struct InboundStream {
 pub(in crate::partition) struct HeldDeltas {
     pub(in crate::partition) dots: Context,
     pub(in crate::partition) bytes: u64,
-    /// The needs of the deltas that were read and found blocked, by their first dots.
+    /// The dependencies of the deltas that were read and found blocked, by their first dots.
     pub(super) blocked: BTreeMap<Dot, Context>,
 }
 
-/// What this actor's deltas have named as their needs so far.
+/// What this actor's deltas have named as their dependencies so far.
 #[derive(Clone, Debug, Default)]
 pub(in crate::partition) struct Announced {
     pub(in crate::partition) clock: Context,

@@ -2,16 +2,16 @@
 //!
 //! ```text
 //! an increment finds old tallies --> its run settles, and their incarnations are closed
-//!   --> one event removes them, and gives their sum to the run as its carry --> the next increment takes that into its tally
+//!   --> one event removes them, and gives their sum to the run as its folded sum --> the next increment takes that into its tally
 //! ```
 //! The fold leaves the run's tally as it is, so it brings no deleted counter back. It has three guards:
 //!
 //! - The old incarnations are [closed](crate::partition::compaction::stability), so no later total of theirs can arrive.
-//! - The run has settled. So a reset that is concurrent with the fold has seen the run, and cancels its [carry](crate::model::carry).
+//! - The run has settled. So a reset that is concurrent with the fold has seen the run, and cancels its [folded sum](crate::model::folded_sum).
 //! - Of the running actors with a tally, only the youngest folds. Its run has settled, so the others know of it.
 //!
 //! A client's context may still name the old tallies. They are folded only when they have not changed for
-//! `Settings::over_after_ms`, so a younger context has seen all of the carry. (Model: `tests/tests/models/folds.rs`.)
+//! `Settings::over_after_ms`, so a younger context has seen all of the folded sum. (Model: `tests/tests/models/folds.rs`.)
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use crdt::{Content, Decimal, reading};
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot, Entry, Seen};
 use crate::message::Change;
-use crate::model::carry::{MIN_FIRST_COUNTER, Run, carry_in};
+use crate::model::folded_sum::{MIN_FIRST_COUNTER, Run, folded_sum_in};
 use crate::model::place::{CellId, Place};
 use crate::operation::{Failure, Observed};
 use crate::partition::Partition;
@@ -43,7 +43,7 @@ pub(crate) struct Counters {
     pub(crate) old_before_ms: u64,
     /// Whether a member is unreachable. Resets may then not settle, and no incarnation is closed.
     pub(crate) has_absent_member: bool,
-    /// A node of an earlier release reads a carry, but its contexts would not cancel it.
+    /// A node of an earlier release reads a folded sum, but its contexts would not cancel it.
     pub(crate) may_fold: bool,
     /// Their keys and cells.
     queue: BTreeSet<(Vec<u8>, CellId)>,
@@ -63,10 +63,10 @@ impl Counters {
 
 /// The next step for a queued counter.
 #[expect(clippy::large_enum_variant, reason = "it is never stored")]
-enum Step {
+enum Cleanup {
     Nothing,
     Wait,
-    /// Write an event with this carry, which replaces these dots.
+    /// Write an event with this folded sum, which replaces these dots.
     Write(Option<Seen>, Context),
 }
 
@@ -91,16 +91,14 @@ impl Partition {
         let is_finished =
             |(dot, entry): &(&Dot, &Entry)| matches!(entry.content, Content::Tally(_)) && self.is_retired(&dot.actor);
         let Some(oldest) = cell.state.live.iter().filter(is_finished).map(|(_, entry)| entry.at).min() else { return };
-        // Events that change nothing use up the first dots, so that the run has room for its carry.
+        // Events that change nothing use up the first dots, so that the run has room for its folded sum.
         while self.mint().counter < MIN_FIRST_COUNTER {
             self.change_open(txn, open, cell, None, Context::new(), pending);
         }
         let counters = &mut self.cleanup.counters;
-        if oldest.millis() < counters.old_before_ms
-            && counters.may_fold
-            && !counters.has_absent_member
-            && counters.queue.len() < MAX_QUEUED_FOLDS
-        {
+        let is_old = oldest.millis() < counters.old_before_ms;
+        let may_fold = counters.may_fold && !counters.has_absent_member;
+        if is_old && may_fold && counters.queue.len() < MAX_QUEUED_FOLDS {
             counters.queue.insert((open.key.clone(), cell.id.clone()));
         }
     }
@@ -109,8 +107,8 @@ impl Partition {
     pub(in crate::partition) fn review_resets(&mut self, txn: &mut Txn<'_>, key: &[u8], cell: &OpenCell) {
         let live = &cell.state.live;
         for (dot, entry) in live.iter().filter(|(_, entry)| matches!(entry.content, Content::Reset { .. })) {
-            // A carry leaves the index while it is needed, since an idle counter may need it for ever.
-            if carry_in(entry).is_some_and(|mark| !reading::tallies(live).needs(mark)) {
+            // A folded sum leaves the index while it is needed, since an idle counter may need it for ever.
+            if folded_sum_in(entry).is_some_and(|mark| !reading::tallies(live).needs(mark)) {
                 self.index_reset(txn, dot, &Place::Cell(key.to_vec(), cell.id.clone()));
             }
             // These have no limit: no later write would queue them, and the next round removes them all.
@@ -158,16 +156,16 @@ impl Partition {
         let spent: Context =
             live.iter().filter(|(dot, entry)| self.is_spent_reset(live, dot, entry)).map(|(dot, _)| *dot).collect();
         let step = match self.cleanup.counters.has_absent_member {
-            true if !spent.is_empty() => Step::Write(None, spent),
-            // Expired increments would live on in the carry.
+            true if !spent.is_empty() => Cleanup::Write(None, spent),
+            // Expired increments would live on in the folded sum.
             false if !has_expired && self.cleanup.counters.may_fold => self.fold(live),
-            _ => Step::Nothing,
+            _ => Cleanup::Nothing,
         };
         match step {
-            Step::Nothing => {}
-            Step::Wait => _ = self.cleanup.counters.queue.insert((key, cell.id)),
-            Step::Write(carry, replaced) => {
-                let content = carry.map(|carry| Content::Reset { seen: vec![carry] });
+            Cleanup::Nothing => {}
+            Cleanup::Wait => _ = self.cleanup.counters.queue.insert((key, cell.id)),
+            Cleanup::Write(folded_sum, replaced) => {
+                let content = folded_sum.map(|folded_sum| Content::Reset { seen: vec![folded_sum] });
                 let version = self.caches.watches.begin_write(&key, open.record.digest);
                 self.change(txn, &mut open, cell, content, replaced, pending);
                 self.caches.watches.end_write(&key, open.record.digest, version, self.minted());
@@ -177,36 +175,39 @@ impl Partition {
         Ok(())
     }
 
-    fn fold(&mut self, live: &Cell) -> Step {
+    fn fold(&mut self, live: &Cell) -> Cleanup {
         let runs = Run::all(live);
         let (finished, running): (Vec<&Run>, Vec<&Run>) =
             runs.iter().partition(|run| self.is_retired(&run.first.actor));
         let youngest = running.into_iter().max_by_key(|run| (run.first.actor.incarnation, run.first));
-        let Some(own) = youngest.filter(|run| run.first.actor == self.me) else { return Step::Nothing };
+        let Some(own) = youngest.filter(|run| run.first.actor == self.me) else { return Cleanup::Nothing };
         // A context does not tell how much of a run a reset had left. The next reset removes such a run anyway.
         let whole = finished.iter().copied().filter(|run| !run.is_reset());
         let (old, recent): (Vec<&Run>, Vec<&Run>) =
             whole.partition(|run| run.at.millis() < self.cleanup.counters.old_before_ms);
         // A run has room for few folds, so each takes at least half of the tallies.
         if old.is_empty() || old.len() < recent.len() {
-            return Step::Nothing;
+            return Cleanup::Nothing;
         }
-        let Some(carry) = own.carrying(&old) else { return Step::Nothing };
+        let Some(folded_sum) = own.folding(&old) else { return Cleanup::Nothing };
 
         // Those that stay must be closed too, since they may have folded the others.
         let are_closed = self.close_incarnations(&finished);
         let is_settled = self.is_settled(&own.first) && old.iter().all(|run| self.is_settled(&run.last));
+        if !are_closed || !is_settled {
+            return Cleanup::Wait;
+        }
         // Such a copy may have the old tallies without the run.
         let has_partial_copies =
             self.stand_ins_with_data().next().is_some() || !self.cluster.previous_owners.is_empty();
-        if !are_closed || !is_settled || has_partial_copies || self.has_waiting() {
-            return Step::Wait;
+        if has_partial_copies || self.has_waiting() {
+            return Cleanup::Wait;
         }
         let is_replaced = |(dot, entry): &(&Dot, &Entry)| match &entry.content {
             Content::Tally(tally) => old.iter().any(|run| run.first == Dot { counter: tally.run, ..**dot }),
-            _ => carry_in(entry).is_some_and(|mark| old.iter().chain([&own]).any(|run| run.first == mark.run)),
+            _ => folded_sum_in(entry).is_some_and(|mark| old.iter().chain([&own]).any(|run| run.first == mark.run)),
         };
-        Step::Write(Some(carry), live.iter().filter(is_replaced).map(|(dot, _)| *dot).collect())
+        Cleanup::Write(Some(folded_sum), live.iter().filter(is_replaced).map(|(dot, _)| *dot).collect())
     }
 
     /// Begins to close the incarnations of these runs, and returns whether all are closed.
@@ -233,8 +234,8 @@ impl Partition {
             return Some(Cow::Borrowed(observed));
         }
         let runs = Run::all(live);
-        let carries: Vec<_> = runs.iter().filter_map(Run::observed_carry).collect();
-        if carries.is_empty() {
+        let folded_sums: Vec<_> = runs.iter().filter_map(Run::observed_folded_sum).collect();
+        if folded_sums.is_empty() {
             // Another node may be folding the old tallies right now.
             let mut old = runs
                 .iter()
@@ -247,19 +248,20 @@ impl Partition {
                 return Some(Cow::Borrowed(observed));
             }
         } else {
-            let present =
-                carries.iter().try_fold(Decimal::default(), |sum, carry| sum.checked_sub(carry.mark.total))?;
-            if present != self.seen_of_carries(&runs, observed)? {
+            let present = folded_sums
+                .iter()
+                .try_fold(Decimal::default(), |sum, folded_sum| sum.checked_sub(folded_sum.mark.total))?;
+            if present != self.seen_of_folded_sums(&runs, observed)? {
                 return None;
             }
         }
         let mut observed = observed.clone();
-        observed.seen.extend(runs.iter().filter_map(Run::without_carry));
+        observed.seen.extend(runs.iter().filter_map(Run::without_folded_sum));
         Some(Cow::Owned(observed))
     }
 
     /// Returns the sum of the carries that a context has seen, and of its tallies whose runs are gone since.
-    fn seen_of_carries(&self, runs: &[Run], observed: &Observed) -> Option<Decimal> {
+    fn seen_of_folded_sums(&self, runs: &[Run], observed: &Observed) -> Option<Decimal> {
         let mut sum = Decimal::default();
         for seen in &observed.seen {
             let tally = Dot { counter: seen.mark.upto, ..seen.run };

@@ -84,8 +84,9 @@ impl Partition {
 
     /// Returns the incarnations that must be closed before this replica can seal.
     pub(super) fn actors_to_close(&self) -> impl Iterator<Item = Actor> + '_ {
-        let unsealed = self.actors_to_seal().into_iter().filter(|it| !self.meta.clock.is_sealed(it));
-        unsealed.filter_map(|actor| predecessor(&actor)).filter(|_| self.cluster.is_replica)
+        let actors = if self.cluster.is_replica { self.actors_to_seal() } else { Default::default() };
+        let unsealed = actors.into_iter().filter(|it| !self.meta.clock.is_sealed(it));
+        unsealed.filter_map(|actor| predecessor(&actor))
     }
 }
 

@@ -156,7 +156,7 @@ impl Partition {
         })?;
         let is_end = places.len() < MAX_PLACES_PER_STEP;
         let mut is_all = is_end && last.is_none();
-        self.damage.lost_dots.prune_cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
+        self.damage.lost_dots.prune_cursor = if is_end { None } else { places.last().map(|(path, _)| path.clone()) };
         self.track_partition_residual();
         self.find_droppable_dots();
         for (path, place) in places {

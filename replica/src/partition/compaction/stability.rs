@@ -20,7 +20,7 @@ use crdt::Content;
 
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
-use crate::model::carry::carry_in;
+use crate::model::folded_sum::folded_sum_in;
 use crate::model::place::Place;
 use crate::partition::Partition;
 use crate::record::{self, DotTable};
@@ -82,13 +82,19 @@ impl Partition {
             let mut events = Context::new();
             events.insert_stretch(run, &Dot { counter, ..*run }) && self.meta.clock.covers(&events)
         };
+        if !self.cluster.is_replica || !self.is_whole() {
+            return false;
+        }
+        if run.actor == self.me && has_up_to(self.minted()) {
+            return true;
+        }
+        if self.meta.clock.is_filled_up_to(&next_incarnation) {
+            return true;
+        }
         // An actor starts another run only when its tally is gone.
         let mut later_runs =
             marks.iter().map(|it| it.run).filter(|it| it.actor == run.actor && it.counter > run.counter);
-        let has_all = (run.actor == self.me && has_up_to(self.minted()))
-            || self.meta.clock.is_filled_up_to(&next_incarnation)
-            || later_runs.any(|later| has_up_to(later.counter));
-        has_all && self.cluster.is_replica && self.is_whole()
+        later_runs.any(|later| has_up_to(later.counter))
     }
 
     /// Returns the report that is still needed before the run is over for this reset.
@@ -181,12 +187,12 @@ impl Partition {
 
     /// Returns whether anything that is logged or unsettled may have become stable.
     pub(crate) fn awaits_stability(&self) -> bool {
-        self.stability.pending_settlement.is_some()
-            || self.stability.has_unsettled_dots
-            || self.awaits_reports()
-            || self.log.has_prunable()
-            || self.stability.stable_dots != self.meta.clock
-            || self.has_incarnations_to_retire()
+        let is_settling = self.stability.pending_settlement.is_some() || self.stability.has_unsettled_dots;
+        if is_settling || self.awaits_reports() {
+            return true;
+        }
+        let has_unstable_dots = self.stability.stable_dots != self.meta.clock;
+        has_unstable_dots || self.log.has_prunable() || self.has_incarnations_to_retire()
     }
 
     /// Recomputes the stable dots from the other replicas' clocks, and prunes their log entries.
@@ -264,7 +270,10 @@ impl Partition {
         for (path, place) in waiting {
             let dot = DotTable::dot_in(&path)?;
             let place: Place = record::decode(&place)?;
-            let (true, Place::Cell(key, id)) = (self.is_settled(&dot), place) else { continue };
+            if !self.is_settled(&dot) {
+                continue;
+            }
+            let Place::Cell(key, id) = place else { continue };
             // Skip damaged records: an error here would keep their repair from ever running.
             let Ok(mut open) = self.open(txn, &key) else { continue };
             let Ok(mut cell) = self.load_cell(txn, &open, id) else { continue };
@@ -275,7 +284,7 @@ impl Partition {
             };
             let awaited: Vec<AwaitedReport> = seen.iter().filter_map(|mark| self.awaited_report(&dot, mark)).collect();
             let needed = !awaited.is_empty() || seen.iter().any(|mark| tallies.needs(mark));
-            if needed && awaited.is_empty() && cell.state.live.get(&dot).and_then(carry_in).is_some() {
+            if needed && awaited.is_empty() && cell.state.live.get(&dot).and_then(folded_sum_in).is_some() {
                 // It is indexed again when its tally changes.
                 txn.remove(&path);
             }

@@ -61,7 +61,8 @@ impl Partition {
         }
         let is_other_type = target.kind().is_some_and(|kind| kind.makes_key() && kind != CellKind::Field);
         let is_in_the_way = is_other_type && open.record.kind() == Some(CellKind::Field);
-        if self.is_alone() || target.is_whole_key() || (is_in_the_way && self.is_hash_expired(txn, open, now_ms)?) {
+        let takes_all = self.is_alone() || target.is_whole_key();
+        if takes_all || (is_in_the_way && self.is_hash_expired(txn, open, now_ms)?) {
             return self.due_fields(txn, &open.key, now_ms);
         }
         Ok(target.fields())

@@ -65,7 +65,11 @@ pub(in crate::partition) fn inherited_ms(cell: &CellState, replaced: &Context, n
     let ttls = Ttls::of_field(&cell.live)?;
     let values = cell.live.iter().filter(|(dot, entry)| replaced.contains(dot) && number::value(dot, entry).is_some());
     let longest = values.map(|(dot, entry)| ttls.value_ms(dot, entry)).reduce(|x, y| Some(x?.max(y?)));
-    longest.unwrap_or_else(|| cell.field_deadline_ms(now_ms).filter(|_| reading::is_present(&cell.live)))
+    match longest {
+        Some(ms) => ms,
+        None if reading::is_present(&cell.live) => cell.field_deadline_ms(now_ms),
+        None => None,
+    }
 }
 
 impl Partition {

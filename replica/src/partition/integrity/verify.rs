@@ -204,7 +204,7 @@ impl Checksums {
         } = change;
         self.size.grow(growth);
         self.tree.iter_mut().for_each(|tree| tree.replace_hashed(key_hash, before, after));
-        if let Some(pass) = self.scrub.as_mut().filter(|_| is_scrubbed) {
+        if is_scrubbed && let Some(pass) = &mut self.scrub {
             pass.tree.replace_hashed(key_hash, before, after);
             pass.live_keys = (pass.live_keys + u64::from(is)).saturating_sub(u64::from(was));
             pass.keys_by_namespace.update(namespace, (was, is));
@@ -216,7 +216,7 @@ impl Checksums {
 impl Partition {
     /// Returns the checksums, unless they are unknown or the copy is not whole.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
-        self.checksums.tree.as_ref().filter(|_| self.is_whole())
+        if self.is_whole() { self.checksums.tree.as_ref() } else { None }
     }
 
     /// Returns the checksum of all keys, if there is a [tree](Self::tree).
@@ -284,9 +284,10 @@ impl Partition {
     /// Returns whether another replica is known to match the current state. Always false during a scrub, when the
     /// checksums predate the damage that it has found.
     pub(crate) fn agrees_with_any(&self) -> bool {
-        let Some(root) = self.tree().map(HashTree::root).filter(|_| self.checksums.scrub.is_none()) else {
+        if self.checksums.scrub.is_some() {
             return false;
-        };
+        }
+        let Some(root) = self.checksum() else { return false };
         self.checksums.last_matches.values().any(|(clock, digest)| *clock == self.meta.clock && *digest == root)
     }
 

@@ -102,13 +102,15 @@ impl<'w, 's> PlainWrite<'w, 's> {
         key: &'w [u8],
         pending: &'w mut PendingWrite,
     ) -> Result<Option<Self>, StoreError> {
-        // Only the general code keeps the versions of watched keys, and looks at contexts other than the clock.
-        let is_plain = pending.is_plain()
-            && !partition.caches.watches.has(key)
-            && partition.waiting.floor.is_none()
-            && partition.meta.residual.is_empty()
-            && partition.open_plain(txn, open, key, pending.now_ms())?;
-        if !is_plain {
+        // Only the general code keeps the versions of watched keys.
+        if !pending.is_plain() || partition.caches.watches.has(key) {
+            return Ok(None);
+        }
+        // It alone looks at contexts other than the clock, too.
+        if partition.waiting.floor.is_some() || !partition.meta.residual.is_empty() {
+            return Ok(None);
+        }
+        if !partition.open_plain(txn, open, key, pending.now_ms())? {
             return Ok(None);
         }
         let before = OldKey::of(open);

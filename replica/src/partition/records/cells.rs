@@ -237,7 +237,8 @@ impl Partition {
             CellKind::Value => Some((open.record.value.clone(), 0)),
             _ => self.decode_cell(txn, open, &id, record)?,
         };
-        let (is_stored, (state, old_bytes)) = (stored.is_some(), stored.unwrap_or_default());
+        let is_stored = stored.is_some();
+        let (state, old_bytes) = stored.unwrap_or_default();
         let was_present = crdt::reading::is_present(&state.live);
         let old_digest =
             if id.kind == CellKind::Value { open.record.value_digest } else { place::cell_digest(&id, &state.live) };

@@ -55,7 +55,8 @@ impl RecordCursor {
                 self.next_page_from = Some([path, &[0]].concat());
                 ControlFlow::Break(())
             })?;
-            (self.page, self.page_bytes) = (page.into_iter(), PAGE_BYTES.min(4 * self.page_bytes));
+            self.page = page.into_iter();
+            self.page_bytes = PAGE_BYTES.min(4 * self.page_bytes);
         }
         Ok(self.page.next())
     }

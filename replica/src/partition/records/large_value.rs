@@ -95,8 +95,12 @@ impl LargeValue {
 /// Returns the dot that an event patches, and the patch, if both are well-formed.
 pub(in crate::partition) fn patch_in(change: &Change, max_bytes: u64) -> Option<(Dot, Patch)> {
     let is_of_string = matches!(&change.place, Place::Cell(_, id) if id.kind == CellKind::Value);
-    let base = change.seen.dots().next().filter(|_| is_of_string && change.seen.len() == 1)?;
-    Some((base, Patch::read_from(change.entry.as_ref()?).filter(|patch| patch.end() as u64 <= max_bytes)?))
+    if !is_of_string || change.seen.len() != 1 {
+        return None;
+    }
+    let base = change.seen.dots().next()?;
+    let patch = Patch::read_from(change.entry.as_ref()?)?;
+    (patch.end() as u64 <= max_bytes).then_some((base, patch))
 }
 
 /// Returns an event with the result of its patch.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::id::{Actor, Cell, Dot, Entry};
-use crate::model::carry::Run;
+use crate::model::folded_sum::Run;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{CELL_BYTES, Observed};
 use crate::partition::Partition;
@@ -26,6 +26,7 @@ use crate::vector_clock::Context;
 /// A page of a key's cells, with the dots of the partition that it comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias = "page")]
 pub struct Cargo {
     /// The cells. Every page ends with the key's TTLs, so that both parts of a half-moved key expire. A string is on the last page.
     pub cells: Vec<CargoCell>,
@@ -70,7 +71,7 @@ fn is_ttl(kind: CellKind, dot: &Dot, entry: &Entry) -> bool {
 }
 
 /// Returns whether a cell has more than counter resets. Those stay behind, where they apply to the increments that arrive late.
-fn has_cargo(cell: &OpenCell) -> bool {
+fn is_exported(cell: &OpenCell) -> bool {
     cell.was_present || cell.state.live.iter().any(|(dot, entry)| is_ttl(cell.id.kind, dot, entry))
 }
 
@@ -164,28 +165,30 @@ impl Partition {
         max_bytes: usize,
     ) -> Result<Cargo, StoreError> {
         let deadline = self.load_cell(txn, open, CellId::deadline())?;
-        let mut cargo = Cargo::default();
+        let mut page = Cargo::default();
         if open.record.cell_count > u64::from(open.record.has_ttl) {
             let start = after.map(|id| record::hashed_cell(self.id, open.hashed(), id));
             let mut records = RecordCursor::after(record::cells(self.id, &open.key), start);
             let mut bytes = 0;
             while let Some((path, stored)) = records.next(txn)? {
                 let cell = self.load_listed(txn, open, (record::cell_in(&path)?, Some(stored)))?;
-                if cell.id.kind == CellKind::Deadline || !has_cargo(&cell) {
+                if cell.id.kind == CellKind::Deadline || !is_exported(&cell) {
                     continue;
                 }
-                if let Some(last) = cargo.cells.last().filter(|_| bytes >= max_bytes) {
-                    cargo.next = Some(last.id.clone());
+                if bytes >= max_bytes
+                    && let Some(last) = page.cells.last()
+                {
+                    page.next = Some(last.id.clone());
                     break;
                 }
                 let cell = pack(cell, self.id);
                 bytes += cell.size_bytes() + open.key.len();
-                cargo.cells.push(cell);
+                page.cells.push(cell);
             }
         }
-        let string = cargo.next.is_none().then(|| self.load_cell(txn, open, CellId::value())).transpose()?;
-        cargo.cells.extend(string.into_iter().chain([deadline]).filter(has_cargo).map(|cell| pack(cell, self.id)));
-        Ok(cargo)
+        let string = page.next.is_none().then(|| self.load_cell(txn, open, CellId::value())).transpose()?;
+        page.cells.extend(string.into_iter().chain([deadline]).filter(is_exported).map(|cell| pack(cell, self.id)));
+        Ok(page)
     }
 
     /// Adds the entries of a page to a key.
@@ -193,11 +196,10 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        cargo: &Cargo,
+        page: &Cargo,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let names_values =
-            cargo.cells.iter().any(|cell| cell.state.live.iter().flat_map(named_values).next().is_some());
+        let names_values = page.cells.iter().any(|cell| cell.state.live.iter().flat_map(named_values).next().is_some());
         let references = if names_values && open.was_present {
             self.ttl_references(txn, &open.key)?
         } else {
@@ -210,9 +212,9 @@ impl Partition {
             ..Values::of(live)
         };
         let mut string =
-            if cargo.next.is_none() { values_of(&CellId::value(), &open.record.value.live) } else { Values::default() };
+            if page.next.is_none() { values_of(&CellId::value(), &open.record.value.live) } else { Values::default() };
         let mut derived = Context::new();
-        for incoming in &cargo.cells {
+        for incoming in &page.cells {
             let cell = self.load_cell(txn, open, incoming.id.clone())?;
             let mut import = Import { partition: self, txn, open, cell, pending };
             match incoming.id.kind {

@@ -65,8 +65,11 @@ impl TtlReferences {
                 dots.insert(*dot);
             }
         }
+        if id.kind != CellKind::Value {
+            return Some(dots);
+        }
         // A string that was derived from one of them has kept its expiry time.
-        for (dot, entry) in key_ttls.iter().filter(|_| id.kind == CellKind::Value) {
+        for (dot, entry) in key_ttls.iter() {
             if Identity::of(partition, CellKind::Deadline, dot, entry)
                 .is_some_and(|ttl| self.replaced_ms.contains(&ttl.upto))
             {

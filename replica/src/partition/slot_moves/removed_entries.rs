@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot, Entry, NodeId, PartitionId, Seen};
-use crate::model::carry::Run;
 use crate::model::feed;
+use crate::model::folded_sum::Run;
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
 use crate::partition::records::cursor::CellCursor;
@@ -57,7 +57,8 @@ impl Run {
     }
 
     fn identity_up_to(&self, partition: PartitionId, mark: Mark) -> Identity {
-        let amount = mark.total.checked_sub(self.cancelled.total).filter(|_| mark.upto > self.cancelled.upto);
+        let has_increments = mark.upto > self.cancelled.upto;
+        let amount = if has_increments { mark.total.checked_sub(self.cancelled.total) } else { None };
         Identity {
             id: run_id(partition, &self.first, self.cancelled.upto),
             upto: mark.upto,

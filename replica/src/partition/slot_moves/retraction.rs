@@ -186,7 +186,8 @@ impl Partition {
                     continue;
                 }
                 // The increments that the removal has not seen stay.
-                let rest = own.amount.checked_sub(removed.amount).filter(|_| has_gone_on).map(|amount| {
+                let unseen = if has_gone_on { own.amount.checked_sub(removed.amount) } else { None };
+                let rest = unseen.map(|amount| {
                     let labels = Identity { id: own.id + 1, ..own }.labels();
                     let seen = labels.iter().map(|label| label.to_mark(&self.mint())).collect();
                     Content::Value { bytes: amount.to_string().into_bytes(), seen }

@@ -88,7 +88,8 @@ fn fingerprint(kind: CellKind, dot: &Dot, entry: &Entry) -> Option<u64> {
 
 impl RetriedEntry {
     fn of(change: &Change) -> Option<Self> {
-        let (Place::Cell(key, cell), Some(entry)) = (&change.place, &change.entry) else { return None };
+        let Place::Cell(key, cell) = &change.place else { return None };
+        let entry = change.entry.as_ref()?;
         if feed::is_hidden(key) {
             return None;
         }

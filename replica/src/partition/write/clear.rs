@@ -23,9 +23,11 @@ impl Partition {
         namespace: Option<Namespace>,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        let Some(namespace) = namespace.filter(|_| !self.meta.clock.is_empty() || self.meta.live_keys > 0) else {
+        let Some(namespace) = namespace else { return self.clear_all(txn, pending) };
+        let is_unused = self.meta.clock.is_empty() && self.meta.live_keys == 0;
+        if is_unused {
             return self.clear_all(txn, pending);
-        };
+        }
         // The counts of keys cannot tell: they omit a stream that has only consumer groups.
         let (keys, others): (Vec<_>, Vec<_>) =
             self.keys(txn)?.into_iter().partition(|key| Namespace::split(key).0 == namespace);

@@ -248,7 +248,7 @@ impl Partition {
             return Ok(());
         }
         let now = pending.env.timestamp;
-        let field_ms = shown.field_deadline_ms(pending.now_ms()).filter(|_| id.kind == CellKind::Field);
+        let field_ms = if id.kind == CellKind::Field { shown.field_deadline_ms(pending.now_ms()) } else { None };
         let is_own_run = |dot: &Dot, entry: &Entry| dot.actor == self.me && matches!(entry.content, Content::Tally(_));
         let run_at = shown.live.iter().filter(|(dot, entry)| is_own_run(dot, entry)).map(|(_, entry)| entry.at).max();
         shown.live.retain(|dot, entry| !is_own_run(dot, entry));
@@ -272,7 +272,7 @@ impl Partition {
                     Label::Term(term).attach(&dot, content);
                 }
             }
-            let changed_at = counted_at.filter(|_| number::is_base(sibling.dot, entry));
+            let changed_at = if number::is_base(sibling.dot, entry) { counted_at } else { None };
             pending.env.timestamp = sibling.at.max(changed_at.unwrap_or_default());
             self.change_open(txn, open, &mut cell, content, seen.clone(), pending);
             expiring.extend(field_ttls.as_ref().and_then(|it| it.sibling_ms(shown, sibling.dot)).map(|ms| (dot, ms)));

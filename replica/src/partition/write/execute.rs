@@ -510,13 +510,12 @@ impl Partition {
         self.caches.watches.note_write(&cell.id, &cell.state.live, content.as_ref());
 
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
-        if let Some(entry) = &mut entry
-            && let Some(term) = pending.env.term
-            && matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score)
-            && matches!(entry.content, Content::Value { .. })
-            && Label::term(&self.mint(), entry).is_none()
-        {
-            Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
+        if let (Some(entry), Some(term)) = (&mut entry, pending.env.term) {
+            let has_siblings = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
+            let is_value = matches!(entry.content, Content::Value { .. });
+            if has_siblings && is_value && Label::term(&self.mint(), entry).is_none() {
+                Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
+            }
         }
 
         // The author applies its event with the same function as the other replicas.

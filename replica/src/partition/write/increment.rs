@@ -85,7 +85,8 @@ impl Partition {
         if cell.id.kind != CellKind::Field || cell.old_expiry_ms.is_none() {
             return self.add_to(txn, open, cell, by, pending);
         }
-        let before = (cell.id.clone(), cell.state.field_deadline_ms(pending.now_ms()).filter(|_| cell.was_present));
+        let expiry_ms = if cell.was_present { cell.state.field_deadline_ms(pending.now_ms()) } else { None };
+        let before = (cell.id.clone(), expiry_ms);
         self.add_to(txn, open, cell, by, pending)?;
         self.keep_field_ttl(txn, open, before, pending)
     }

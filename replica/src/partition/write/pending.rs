@@ -7,7 +7,7 @@ use crdt::{Content, Hlc, Tallies};
 
 use crate::id::{Actor, Dot, Entry, PartitionId};
 use crate::message::Change;
-use crate::model::carry::Run;
+use crate::model::folded_sum::Run;
 use crate::operation::Written;
 use crate::pack::delta::{DeltaPacker, PlainChange};
 use crate::partition::records::open::{OpenCell, OpenKey};
@@ -149,7 +149,8 @@ impl PendingWrite {
     /// Returns whether it is an ordinary write, of which nobody takes notes.
     #[inline]
     pub(in crate::partition) fn is_plain(&self) -> bool {
-        !self.notes.are_enabled() && !self.env.is_blind && self.env.expiry_sweep.is_none() && self.env.term.is_none()
+        let is_ordinary = !self.env.is_blind && self.env.expiry_sweep.is_none() && self.env.term.is_none();
+        is_ordinary && !self.notes.are_enabled()
     }
 
     /// Records that an unobserved event stands for a write that repeats it.
@@ -197,7 +198,7 @@ impl PendingWrite {
         if let Some(Entry { content: Content::Tally(tally), at }) = &change.entry {
             let view = Tallies::new([(&change.dot, tally)], []);
             self.outcome.own.seen.extend(view.reset());
-            self.outcome.own.seen.extend(Run::of(&change.dot, *at, tally).observed_carry());
+            self.outcome.own.seen.extend(Run::of(&change.dot, *at, tally).observed_folded_sum());
         }
         if self.changes.is_empty() {
             // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.

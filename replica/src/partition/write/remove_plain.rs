@@ -86,7 +86,8 @@ impl Partition {
         is_own: bool,
     ) -> Result<(), StoreError> {
         let count = open.record.cell_count.saturating_sub(open.record.has_ttl.into());
-        if count == 0 || open.record.cell_count > MAX_CELLS || open.is_damaged || feed::is_hidden(&open.key) {
+        let is_small_collection = count > 0 && open.record.cell_count <= MAX_CELLS;
+        if !is_small_collection || open.is_damaged || feed::is_hidden(&open.key) {
             return Ok(());
         }
         let prefix = record::cells(self.id, &open.key);

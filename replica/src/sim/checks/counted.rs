@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crdt::{Content, Decimal, reading};
 
-use crate::model::carry::carry_in;
+use crate::model::folded_sum::folded_sum_in;
 use crate::sim::Oracle;
 use crate::sim::checks::FinalCell;
 use crate::{Actor, CellId, Change, Context, Dot, Entry, Place};
@@ -35,7 +35,7 @@ impl Oracle {
             known.contains(&event.dot)
                 && event.affects(place)
                 && !own
-                && event.entry.as_ref().and_then(carry_in).is_none()
+                && event.entry.as_ref().and_then(folded_sum_in).is_none()
         };
         let resets: Vec<&Change> = self.events.values().filter(is_reset).collect();
         runs.iter()
@@ -54,22 +54,22 @@ impl Oracle {
         let dot = Dot { counter, ..*run };
         let removals = self.events.values().filter(|event| event.seen.contains(&dot) && known.contains(&event.dot));
         let mut successors = removals.clone().filter_map(|event| event.entry.as_ref());
-        let is_continued = successors.any(|it| matches!(it.content, Content::Tally(_)) || carry_in(it).is_some());
+        let is_continued = successors.any(|it| matches!(it.content, Content::Tally(_)) || folded_sum_in(it).is_some());
         let removes = |reset: &Change| reset.seen.contains(&dot) && !(is_continued && self.is_trim(reset));
         if resets.iter().any(|reset| removes(reset) || reset_upto(reset, run) >= Some(counter)) {
             return true;
         }
-        let mut carriers = removals.filter_map(|event| Some(carry_in(event.entry.as_ref()?)?.run));
-        carriers.any(|carrier| {
+        let mut folding_runs = removals.filter_map(|event| Some(folded_sum_in(event.entry.as_ref()?)?.run));
+        folding_runs.any(|folding_run| {
             let is_its_tally = |event: &&Change| match &event.entry {
                 Some(Entry { content: Content::Tally(tally), .. }) => {
-                    Dot { counter: tally.run, ..event.dot } == carrier
+                    Dot { counter: tally.run, ..event.dot } == folding_run
                 }
                 _ => false,
             };
             let mut tallies = self.events.values().filter(is_its_tally);
-            resets.iter().any(|reset| reset_upto(reset, &carrier) >= Some(carrier.counter - 1))
-                || tallies.any(|tally| self.is_reset(&carrier, tally.dot.counter, resets, known))
+            resets.iter().any(|reset| reset_upto(reset, &folding_run) >= Some(folding_run.counter - 1))
+                || tallies.any(|tally| self.is_reset(&folding_run, tally.dot.counter, resets, known))
         })
     }
 

@@ -6,8 +6,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a packed delta does not wait for its needs",
         file: "replica/src/core/receive/bundles.rs",
-        guard: "match needs {",
-        replacement: "match needs { _ if true => true,",
+        guard: "match dependencies {",
+        replacement: "match dependencies { _ if true => true,",
         args: THREE,
     },
     Mutant {

@@ -6,15 +6,15 @@ use super::{Mutant, NODES, THREE};
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a delta does not need its author's previous write",
-        file: "replica/src/partition/causal_order/needs.rs",
+        file: "replica/src/partition/causal_order/dependencies.rs",
         guard: "previous_dot(dot).is_none_or(|previous| self.is_met(&previous))",
         replacement: "true",
         args: THREE,
     },
     Mutant {
         name: "a delta does not need the writes of others",
-        file: "replica/src/partition/causal_order/needs.rs",
-        guard: "self.announced.is_current && self.waiting.needs.is_empty()",
+        file: "replica/src/partition/causal_order/dependencies.rs",
+        guard: "self.announced.is_current && self.waiting.dependencies.is_empty()",
         replacement: "true",
         args: THREE,
     },
@@ -28,14 +28,14 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a stand-in forgets the needs of a delta",
         file: "replica/src/partition/causal_order/held.rs",
-        guard: "!self.are_met(needs, &first.dot)",
+        guard: "!self.are_met(dependencies, &first.dot)",
         replacement: "false",
         args: NODES,
     },
     Mutant {
         name: "a stand-in forgets the needs of its own delta",
         file: "replica/src/partition.rs",
-        guard: "!self.announced.is_current && self.is_eager()",
+        guard: "!self.announced.is_current && self.applies_on_arrival()",
         replacement: "false",
         args: NODES,
     },
@@ -49,21 +49,21 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a page does not need what its source lacks",
         file: "replica/src/partition/causal_order/transfer.rs",
-        guard: "transfer.needs.union(needs)",
+        guard: "transfer.dependencies.union(dependencies)",
         replacement: "()",
         args: NODES,
     },
     Mutant {
         name: "a page does not need the rest of its source's step",
-        file: "replica/src/partition/causal_order/needs.rs",
-        guard: "needs.union(&self.unmet(goal))",
+        file: "replica/src/partition/causal_order/dependencies.rs",
+        guard: "dependencies.union(&self.unmet(goal))",
         replacement: "drop(goal.clone())",
         args: NODES,
     },
     Mutant {
         name: "a transfer takes held deltas without their needs",
         file: "replica/src/partition/causal_order/transfer.rs",
-        guard: "!self.extend_needs(txn, &sources)?",
+        guard: "!self.extend_dependencies(txn, &sources)?",
         replacement: "true",
         args: NODES,
     },
@@ -112,7 +112,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a copy with unmet needs is read",
         file: "replica/src/core/local/copies.rs",
-        guard: "(copy.needs_nothing() || !copy.cluster.is_replica)",
+        guard: "(copy.has_all_dependencies() || !copy.cluster.is_replica)",
         replacement: "true",
         args: THREE,
     },
@@ -168,7 +168,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "no need is released",
         file: "replica/src/partition/causal_order/lost_events.rs",
-        guard: "lost.is_empty() || self.is_in_step()",
+        guard: "lost.is_empty() || self.is_applying_atomically()",
         replacement: "true",
         args: NODES,
     },
@@ -182,7 +182,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a release does not need what the members have",
         file: "replica/src/partition/causal_order/lost_events.rs",
-        guard: "release.needs.union(&reported)",
+        guard: "release.dependencies.union(&reported)",
         replacement: "drop(reported)",
         args: NODES,
     },
@@ -209,7 +209,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "survey: an answer leaves out the rest of a step",
-        file: "replica/src/partition/causal_order/needs.rs",
+        file: "replica/src/partition/causal_order/dependencies.rs",
         guard: "dots.union(&self.unmet(goal));",
         replacement: "",
         args: NODES,

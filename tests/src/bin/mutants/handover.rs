@@ -334,7 +334,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a full node stores the writes of others",
         file: "replica/src/core/receive/deltas.rs",
-        guard: "self.local.has_room_for_delta(&changes, unmet_needs.is_some())",
+        guard: "self.local.has_room_for_delta(&changes, unmet_dependencies.is_some())",
         replacement: "true",
         args: NODES,
     },

@@ -226,8 +226,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a new owner counts before it has caught up",
         file: "replica/src/core/ownership/bootstrap.rs",
-        guard: "replicas.reached(&caught_up, replicas.majority())\n            && reachable.all(|node| caught_up.contains(node))\n",
-        replacement: "reachable.next().is_some()\n",
+        guard: "if !has_majority || !reachable.all(|node| caught_up.contains(node)) {",
+        replacement: "if reachable.next().is_none() {",
         args: JOIN,
     },
     Mutant {

@@ -43,8 +43,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a minority removes expired keys",
         file: "replica/src/core/upkeep/active_expiry.rs",
-        guard: "if self.local.needs_incarnation",
-        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {\n                return Some((now_ms.saturating_sub(self.local.settings.expiry_grace_ms), Sweep::AfterGrace));\n            }\n            if self.local.needs_incarnation",
+        guard: "let is_catching_up = copy",
+        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {\n            return Some((now_ms.saturating_sub(self.local.settings.expiry_grace_ms), Sweep::AfterGrace));\n        }\n        let is_catching_up = copy",
         args: GUARANTEES,
     },
     Mutant {

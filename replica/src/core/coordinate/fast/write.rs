@@ -122,7 +122,7 @@ impl Coordinator<'_> {
     fn replicate_fast(&mut self, turn: &mut TurnState<'_>, caller: Caller, plan: Plan, write: PackedWrite) {
         let Plan { owners, needed } = plan;
         let PackedWrite { partition, timeout_ms, outcome, dots } = write;
-        let needs = self.local.take_delta_needs(partition);
+        let dependencies = self.local.take_delta_dependencies(partition);
         if self.local.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.sample_packed_delta(dots.1 + 1 - dots.0.counter);
         }
@@ -145,7 +145,7 @@ impl Coordinator<'_> {
                     Recipient::Forwarder(&outcome, None)
                 };
                 self.replication.bundles.add(member, partition, |bundle, delta| {
-                    bundle.add_delta(partition, ticket, recipient, delta, &needs);
+                    bundle.add_delta(partition, ticket, recipient, delta, &dependencies);
                 });
             }
             if !is_durable {
@@ -159,7 +159,7 @@ impl Coordinator<'_> {
         for position in owners.others() {
             let member = owners.member(position);
             self.replication.bundles.add(member, partition, |bundle, delta| {
-                bundle.add_delta(partition, ticket, Recipient::AcksToSender, delta, &needs);
+                bundle.add_delta(partition, ticket, Recipient::AcksToSender, delta, &dependencies);
             });
         }
         self.replication.bundles.send_if_full(turn.out);

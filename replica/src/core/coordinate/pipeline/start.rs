@@ -54,7 +54,7 @@ enum Reason {
     Term,
 }
 
-/// Returns whether a request is answered even during a step. A step can take long, and operators must see the node meanwhile.
+/// Returns whether a request is answered even during an atomic apply. An atomic apply can take long, and operators must see the node meanwhile.
 fn is_monitoring(request: &Request) -> bool {
     matches!(
         request.operation,
@@ -178,7 +178,7 @@ impl Coordinator<'_> {
         if let Some(failure) = self.refusal(view, task) {
             return Decision::Fail(failure);
         }
-        if self.local.is_in_step(partition) && !is_monitoring(&next.request) {
+        if self.local.is_applying_atomically(partition) && !is_monitoring(&next.request) {
             return Decision::Wait(Reason::Transfer);
         }
         if next.request.is_keyed() && self.awaits_owners(view, next, turn.now.mono_ms) {

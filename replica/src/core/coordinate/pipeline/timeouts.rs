@@ -71,8 +71,8 @@ impl Coordinator<'_> {
 
     /// Gives the requests of local clients more time where they need it. A node that has forwarded a request keeps its own deadline.
     fn extend_deadlines(&self, turn: &TurnState<'_>, view: &View, partition: PartitionId, pipeline: &mut Pipeline) {
-        // A step and a job end by themselves, so their time does not count.
-        let is_paused = self.local.is_in_step(partition) || self.local.jobs.is_busy(partition);
+        // An atomic apply and a job end by themselves, so their time does not count.
+        let is_paused = self.local.is_applying_atomically(partition) || self.local.jobs.is_busy(partition);
         let has_lost_coordinator = pipeline.destination.take_if(|node| !view.alive.contains(node)).is_some();
         let has_overdue_owner = view.replicas(partition).serving.iter().any(|node| view.is_overdue(*node));
         for waiting in &mut pipeline.unstarted {
@@ -83,9 +83,12 @@ impl Coordinator<'_> {
             let timeout_ms = self.timeout_ms(&waiting.request);
             if is_paused {
                 waiting.deadline_ms = turn.now.mono_ms.saturating_add(timeout_ms.max(1));
-            } else if self.may_wait_longer(origin, &waiting.request)
-                && (has_lost_coordinator || has_overdue_owner || self.awaits_route(view, origin, &waiting.request))
-            {
+                continue;
+            }
+            if !self.may_wait_longer(origin, &waiting.request) {
+                continue;
+            }
+            if has_lost_coordinator || has_overdue_owner || self.awaits_route(view, origin, &waiting.request) {
                 let wanted_ms = turn.now.mono_ms.saturating_add(self.retry_timeout_ms());
                 let limit_ms = waiting.arrived_ms.saturating_add(timeout_ms.saturating_mul(MAX_TIMEOUTS));
                 waiting.deadline_ms = waiting.deadline_ms.max(wanted_ms.min(limit_ms));

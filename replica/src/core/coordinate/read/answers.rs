@@ -69,7 +69,7 @@ impl Coordinator<'_> {
             // A copy that is not an owner's may have a write without those before it.
             let is_left_out = claimed_role == Part::StandIn && has_owner;
             if differs && !is_left_out {
-                if reading.merged_state.is_none() && copy.is_in_step() {
+                if reading.merged_state.is_none() && copy.is_applying_atomically() {
                     return self.restart_merged_read(turn, ticket);
                 }
                 if reading.merged_state.is_none() {
@@ -109,7 +109,7 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Returns a read to its pipeline, because a step has begun and this node has no state to merge.
+    /// Returns a read to its pipeline, because an atomic apply has begun and this node has no state to merge.
     fn restart_merged_read(&mut self, turn: &TurnState<'_>, ticket: Ticket) {
         let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
         let Awaited::Read(reading) = pending.awaited else { return };

@@ -196,13 +196,16 @@ impl Coordinator<'_> {
             Operation::Read(_) => true,
             _ => false,
         };
+        if !runs_on_any_owner || !matches!(read.caller.origin(), Origin::Client(_)) {
+            return false;
+        }
+        let fits_in_bundle = self.replication.bundles.has_clock_items && request.key.len() <= MAX_ITEM_BYTES;
+        if !fits_in_bundle {
+            return false;
+        }
         // Without checksums, a record that this copy has lost would go unnoticed.
-        runs_on_any_owner
-            && self.replication.bundles.has_clock_items
-            && matches!(read.caller.origin(), Origin::Client(_))
-            && request.key.len() <= MAX_ITEM_BYTES
-            && self.local.partitions.get(request.partition).is_some_and(|copy| copy.tree().is_some())
-            && self.is_quorum_with(coordinator, request)
+        let has_checksums = self.local.partitions.get(request.partition).is_some_and(|copy| copy.tree().is_some());
+        has_checksums && self.is_quorum_with(coordinator, request)
     }
 
     /// Asks the coordinator for its clock. `last_forwarded` is the last request that the read's pipeline has sent.
@@ -284,10 +287,9 @@ impl Coordinator<'_> {
         }
         barrier.asked.push(Asked { node, report: Report::Awaited, shared_events: None });
         // A clock in a bundle does not wait for a flush, so it cannot show that a result is durable on its node.
-        let may_use_bundle = self.replication.bundles.has_clock_items
-            && self.replication.bundles.owners(partition).is_some()
-            && !task.required_quorum.write_back
-            && task.required_quorum.locality == Locality::Cluster;
+        let is_ordinary_read = !task.required_quorum.write_back && task.required_quorum.locality == Locality::Cluster;
+        let bundles = &self.replication.bundles;
+        let may_use_bundle = is_ordinary_read && bundles.has_clock_items && bundles.owners(partition).is_some();
         if may_use_bundle && let Some(member) = self.replication.bundles.index_of(node) {
             self.replication
                 .bundles

@@ -267,15 +267,17 @@ impl Coordinator<'_> {
             copy.repair(txn, &view.state, &view.clock)?;
             Err(RolledBack(procedure.run(copy, txn, Found::default()).map(|found| found.said)))
         };
-        let outcome =
-            if reading.omits_own_copy || self.local.is_in_step(partition) || self.local.jobs.is_busy(partition) {
-                let store = MemoryStore::new();
-                let mut empty = Partition::load(partition, self.local.me, self.local.settings.limits(), &store)?;
-                empty.key_guard = self.local.key_guard;
-                run(&mut empty, &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))))
-            } else {
-                self.local.transact(turn, partition, run)
-            };
+        let outcome = if reading.omits_own_copy
+            || self.local.is_applying_atomically(partition)
+            || self.local.jobs.is_busy(partition)
+        {
+            let store = MemoryStore::new();
+            let mut empty = Partition::load(partition, self.local.me, self.local.settings.limits(), &store)?;
+            empty.key_guard = self.local.key_guard;
+            run(&mut empty, &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))))
+        } else {
+            self.local.transact(turn, partition, run)
+        };
         outcome.err().map_or(Err(Failure::NotUnderstood), |RolledBack(reply)| reply)
     }
 }

@@ -55,12 +55,13 @@ impl Coordinator<'_> {
         for (&ticket, pending) in &mut self.state.pending_requests {
             let route = pending.route();
             let origin = pending.origin;
-            if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, unflushed, .. } = &mut pending.awaited
-                && !view.alive.contains(to)
-                && (unflushed.is_some()
-                    || in_doubt.contains(&(route.partition, self.state.pipelines.source_of(origin))))
-            {
-                *last_words_ms = Some(until_ms);
+            let Awaited::Forwarded { to, grace_until_ms, unflushed, .. } = &mut pending.awaited else { continue };
+            if grace_until_ms.is_some() || view.alive.contains(to) {
+                continue;
+            }
+            let is_in_doubt = in_doubt.contains(&(route.partition, self.state.pipelines.source_of(origin)));
+            if unflushed.is_some() || is_in_doubt {
+                *grace_until_ms = Some(until_ms);
                 self.state.old_routes.entry(route).or_default().requests.push(OldRequest { ticket, origin, until_ms });
             }
         }
@@ -138,12 +139,14 @@ impl Coordinator<'_> {
         };
         let source = self.state.pipelines.source_of(origin);
         let is_of_connection = |old: &OldRequest| self.state.pipelines.source_of(old.origin) == source;
-        let waits = old.is_some_and(|old| waits_for_all() || old.requests.iter().any(is_of_connection))
-            || (is_write && self.awaits_verdict(view, origin, request));
+        let follows_old_request = old.is_some_and(|old| waits_for_all() || old.requests.iter().any(is_of_connection));
+        let waits = follows_old_request || (is_write && self.awaits_verdict(view, origin, request));
+        if !waits {
+            return false;
+        }
         // A sender keeps its own requests in order, unless this node passes them on.
-        waits
-            && (matches!(origin, Origin::Client(_))
-                || self.local.role_of(self.local.me.node, request.partition) == Part::StandIn)
+        matches!(origin, Origin::Client(_))
+            || self.local.role_of(self.local.me.node, request.partition) == Part::StandIn
     }
 
     /// Returns whether a write waits, because it is not known yet whether its coordinator has failed.

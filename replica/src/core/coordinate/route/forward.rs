@@ -128,8 +128,9 @@ impl Coordinator<'_> {
     /// Returns this node's clock, if it counts towards the quorum of a read.
     fn clock_for_read(&self, request: &Request) -> Option<Box<Context>> {
         let partition = request.partition;
-        let counts =
-            request.is_quorum_read() && self.local.is_readable_owner(partition) && !self.local.is_in_step(partition);
+        let counts = request.is_quorum_read()
+            && self.local.is_readable_owner(partition)
+            && !self.local.is_applying_atomically(partition);
         self.session_clock(partition, counts)
     }
 

@@ -101,12 +101,12 @@ impl Coordinator<'_> {
     }
 
     fn decide(&mut self, turn: &mut TurnState<'_>, route: Route, waiting: WaitingBallot) {
-        let WaitingBallot { from, ballot: Ballot { ticket, promise, ref needs }, since_ms } = waiting;
+        let WaitingBallot { from, ballot: Ballot { ticket, promise, ref dependencies }, since_ms } = waiting;
         let holds =
             self.state.terms.voter.given.get(&route).is_some_and(|given| (given.to, given.id) == (from, promise));
         if !holds {
             turn.out.push(send(from, route, TermBody::Revoked { ticket, promise }));
-        } else if self.local.clock(route.partition).is_some_and(|clock| clock.has_all_of(needs)) {
+        } else if self.local.clock(route.partition).is_some_and(|clock| clock.has_all_of(dependencies)) {
             self.vote(turn, route.partition, from, ticket);
         } else if turn.now.mono_ms < since_ms + BALLOT_LIFETIME_MS {
             let ballots = self.state.terms.voter.ballots.entry(route).or_default();
@@ -134,8 +134,8 @@ impl Coordinator<'_> {
                 continue;
             };
             if turn.now.mono_ms >= oldest.since_ms + TICK_MS && !self.local.jobs.is_busy(route.partition) {
-                let (from, needs) = (oldest.from, oldest.ballot.needs.clone());
-                self.pull_if_lacking(turn, route.partition, from, &needs);
+                let (from, dependencies) = (oldest.from, oldest.ballot.dependencies.clone());
+                self.pull_if_lacking(turn, route.partition, from, &dependencies);
             }
         }
     }

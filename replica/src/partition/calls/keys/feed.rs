@@ -83,7 +83,8 @@ impl FeedPage {
         };
         let Some(last) = last else {
             position.seen.union(&self.target);
-            (position.target, position.has_listed) = (Context::new(), true);
+            position.target = Context::new();
+            position.has_listed = true;
             return !self.has_more;
         };
         for (first, end) in self.target.stretches().take_while(|(first, _)| *first <= last) {
@@ -258,7 +259,9 @@ impl Keys<'_, '_> {
         may_go: fn(&Self, &Dot) -> bool,
     ) -> Result<bool, Failure> {
         let hidden_key = feed::key_of(prefix);
-        let (mut room, mut names, mut floor) = (Room::default(), Vec::new(), Context::new());
+        let mut room = Room::default();
+        let mut names = Vec::new();
+        let mut floor = Context::new();
         for (first, last) in self.clock().minus(checked).stretches() {
             let mut recent = None;
             let stopped_at = self.visit_entries(&hidden_key, (first, last), &mut room, &mut |dot, key| {

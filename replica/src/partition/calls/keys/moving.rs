@@ -44,7 +44,10 @@ impl Keys<'_, '_> {
         let mut remaining = count;
         while let Some((path, stored)) = records.next(self.txn)? {
             let name = record::key_in(&path)?;
-            if !feed::is_hidden(name) && test(name) && self.has_cargo(&partition.open_record(path.clone(), &stored)?)? {
+            if !feed::is_hidden(name)
+                && test(name)
+                && self.is_exported(&partition.open_record(path.clone(), &stored)?)?
+            {
                 names.push(name.into());
             }
             // A long key or value counts as several.
@@ -61,13 +64,13 @@ impl Keys<'_, '_> {
         self.partitions.current().open(self.txn, &key)
     }
 
-    fn has_cargo(&self, open: &OpenKey) -> Result<bool, StoreError> {
+    fn is_exported(&self, open: &OpenKey) -> Result<bool, StoreError> {
         Ok(open.was_present || !self.partitions.current().export(self.txn, open, None, 0)?.cells.is_empty())
     }
 
     /// Returns whether a key has anything to export.
     pub fn is_exportable(&self, key: &[u8]) -> Result<bool, StoreError> {
-        Ok(self.has_cargo(&self.open_stored(key)?)? || !self.retractions_of(key, 0)?.is_empty())
+        Ok(self.is_exported(&self.open_stored(key)?)? || !self.retractions_of(key, 0)?.is_empty())
     }
 
     /// Returns the entries of a cell.
@@ -89,8 +92,8 @@ impl Keys<'_, '_> {
     }
 
     /// Adds the entries of a page to a key, as concurrent writes. Returns their dots.
-    pub fn import(&mut self, key: &[u8], cargo: &Cargo) -> Result<Context, Failure> {
-        self.change_stored(key, |partition, txn, open, own| partition.import(txn, open, cargo, own))
+    pub fn import(&mut self, key: &[u8], page: &Cargo) -> Result<Context, Failure> {
+        self.change_stored(key, |partition, txn, open, own| partition.import(txn, open, page, own))
     }
 
     /// Removes the entries with these dots, which an import has added to a cell.

@@ -109,7 +109,10 @@ impl Keys<'_, '_> {
         }
         let id = CellId { kind, name: name.to_vec() };
         let found = self.read(key, &Read::Cells(vec![id.clone()]))?;
-        Ok((found.kind, found.value(&id).filter(|_| found.kind == Some(kind)).map(Cow::into_owned)))
+        if found.kind != Some(kind) {
+            return Ok((found.kind, None));
+        }
+        Ok((found.kind, found.value(&id).map(Cow::into_owned)))
     }
 
     /// As [`Keys::walk`], with the values of each cell's siblings, the winner first.

@@ -48,7 +48,10 @@ impl PlainWrite<'_, '_> {
         let old = self.open.ttl;
         let is_plain = old.map_or(!self.open.head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
             && self.open.record.bytes < MIN_SPLICED_BYTES as i64;
-        let (true, Some(ms), Some(label)) = (is_plain, ms, self.open.ttl_label()) else { return Ok(None) };
+        if !is_plain {
+            return Ok(None);
+        }
+        let (Some(ms), Some(label)) = (ms, self.open.ttl_label()) else { return Ok(None) };
         self.record_removed_ttl();
         if matches!(label, Label::ValueTtl(_)) {
             self.partition.record_reference(self.key, CellKind::Value, b"");

@@ -114,7 +114,7 @@ impl Plan {
         let (requests, joined) = one_state::join(requests, node);
         let conditional = |request: Request| {
             let is_call = matches!(request.operation, Operation::Write(Write::Call(_)));
-            let keys = names.get(&request.partition).filter(|_| is_call).cloned().unwrap_or_default();
+            let keys = if is_call { names.get(&request.partition).cloned().unwrap_or_default() } else { Vec::new() };
             let read_quorum = keys
                 .first()
                 .and_then(|name| pre_read_quorum(self.options.scope.quorums, node, Namespace::split(name).1));

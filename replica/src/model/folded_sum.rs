@@ -1,13 +1,13 @@
-//! The *carry* of a run of increments: the sum of the finished runs that it has taken over.
+//! The *folded sum* of a run of increments: the sum of the finished runs that it has taken over.
 //!
 //! It is stored as a mark that lies before the run's first dot, and has the negated sum as its total. A run counts as its total
-//! less its last mark. So every release adds the carry, and any reset that has seen the run cancels it.
+//! less its last mark. So every release adds the folded sum, and any reset that has seen the run cancels it.
 
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
 
 use crate::id::{Cell, Dot, Entry, Seen};
 
-/// A run needs room for marks before its first dot: one for each fold, and one to cancel the carry.
+/// A run needs room for marks before its first dot: one for each fold, and one to cancel the folded sum.
 pub(crate) const MIN_FIRST_COUNTER: u64 = 8;
 
 /// The latest tally of a run.
@@ -46,31 +46,31 @@ impl Run {
         self.cancelled.upto >= self.first.counter
     }
 
-    /// Returns its carry as a client's context has it: a mark that cancels nothing.
-    pub(crate) fn observed_carry(&self) -> Option<Seen> {
-        let has_carry = !self.is_reset() && self.cancelled.total != Decimal::default();
-        has_carry.then_some(Seen { run: self.first, mark: Mark { upto: 0, ..self.cancelled } })
+    /// Returns its folded sum as a client's context has it: a mark that cancels nothing.
+    pub(crate) fn observed_folded_sum(&self) -> Option<Seen> {
+        let has_folded_sum = !self.is_reset() && self.cancelled.total != Decimal::default();
+        has_folded_sum.then_some(Seen { run: self.first, mark: Mark { upto: 0, ..self.cancelled } })
     }
 
-    /// Returns the mark that adds these runs to its carry, unless there is no room for it or the sum overflows.
-    pub(crate) fn carrying(&self, finished: &[&Self]) -> Option<Seen> {
+    /// Returns the mark that adds these runs to its folded sum, unless there is no room for it or the sum overflows.
+    pub(crate) fn folding(&self, finished: &[&Self]) -> Option<Seen> {
         let mut total = self.cancelled.total;
         for run in finished {
             total = total.checked_sub(run.total.checked_sub(run.cancelled.total)?)?;
         }
         let upto = self.cancelled.upto + 1;
-        (upto < self.without_carry()?.mark.upto).then_some(Seen { run: self.first, mark: Mark { upto, total } })
+        (upto < self.without_folded_sum()?.mark.upto).then_some(Seen { run: self.first, mark: Mark { upto, total } })
     }
 
-    /// Returns the mark that cancels any carry and none of its own increments, if it can have a carry.
-    pub(crate) fn without_carry(&self) -> Option<Seen> {
+    /// Returns the mark that cancels any folded sum and none of its own increments, if it can have a folded sum.
+    pub(crate) fn without_folded_sum(&self) -> Option<Seen> {
         let mark = Mark { upto: self.first.counter.saturating_sub(1), total: Decimal::default() };
         (self.first.counter >= MIN_FIRST_COUNTER && !self.is_reset()).then_some(Seen { run: self.first, mark })
     }
 }
 
-/// Returns the mark of an entry that only gives a run its carry.
-pub(crate) fn carry_in(entry: &Entry) -> Option<&Seen> {
+/// Returns the mark of an entry that only gives a run its folded sum.
+pub(crate) fn folded_sum_in(entry: &Entry) -> Option<&Seen> {
     let Content::Reset { seen } = &entry.content else { return None };
     let [only] = &seen[..] else { return None };
     (1..only.run.counter.saturating_sub(1)).contains(&only.mark.upto).then_some(only)
