@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use replica::{
     Answer, CellId, Cluster, ClusterAction, Condition, Event, Gossip, HEARTBEAT_MS, Intake, Message, NodeId, Operation,
-    PING_MS, Request, RequestId, Settings, Write,
+    PING_MS, Read, Request, RequestId, Settings, Write,
 };
 
 use super::support::{Nodes, request};
@@ -262,6 +262,38 @@ fn node_leaves_once_no_member_needs_it() {
         pingers.publish(&mut nodes, &[2]);
         nodes.pass_time(2);
         assert!(nodes.core(0).has_handed_over());
+    }
+}
+
+/// The leaving node relays the write, so its answer can overtake the delta. Meanwhile the reads are hedged, and their route changes.
+#[test]
+fn pipelined_read_sees_its_write_while_the_coordinator_leaves() {
+    let set = |value: &str| request("k", Operation::Write(Write::Set(value.into())));
+    let get = || request("k", Operation::Read(Read::Cells(vec![CellId::value()])));
+    for (read_count, ticks_before_view, ticks_after_view) in [(1, 0, 0), (1, 2, 0), (1, 0, 2), (2, 2, 0), (2, 2, 2)] {
+        let (mut nodes, mut pingers) = start();
+        nodes.send(0, set("old"));
+        pingers.declare(0, Some(Condition::Leaving));
+        pingers.publish(&mut nodes, &[0, 1]);
+        nodes.pass_time(2);
+        let mut delayed = nodes.handle(2, Event::Client(RequestId(10), set("new")));
+        for read in 0..read_count {
+            delayed.extend(nodes.handle(2, Event::Client(RequestId(20 + read), get())));
+        }
+        let answers = nodes.answers_to(|nodes| {
+            nodes.pass_time(ticks_before_view);
+            pingers.publish(nodes, &[2]);
+            nodes.pass_time(ticks_after_view);
+            nodes.lose(|from, to, _| (from, to) == (1, 2));
+            nodes.deliver(2, delayed);
+            nodes.lose(|_, _, _| false);
+            nodes.pass_time(20);
+        });
+        assert_eq!(answers.len() as u64, 1 + read_count);
+        for (_, answer) in answers.iter().filter(|(id, _)| id.0 >= 20) {
+            let Answer::Found(found) = answer else { panic!("{answer:?}") };
+            assert_eq!(found.value(&CellId::value()).as_deref(), Some(&b"new"[..]));
+        }
     }
 }
 

@@ -11,6 +11,13 @@ pub(super) const RULES: &[Mutant] = &[
         args: NODES,
     },
     Mutant {
+        name: "a read keeps clocks that are older than its connection's relayed write",
+        file: "replica/src/core/coordinate/route/forward.rs",
+        guard: "self.restart_barriers(pending.origin, pending.partition);",
+        replacement: "",
+        args: NODES,
+    },
+    Mutant {
         name: "a copy is read although its checksum differs",
         file: "replica/src/core/coordinate/read/barrier.rs",
         guard: "if differs { None }",
