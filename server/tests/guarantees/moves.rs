@@ -148,11 +148,6 @@ fn with_distant_ttls(line: Line) -> Line {
     Line::Run { node, command: words.join(" "), reply }
 }
 
-/// [`missed`] checks the TTLs of a node that misses a move.
-fn has_ttl(line: &Line) -> bool {
-    matches!(line, Line::Run { command, .. } if ["EXPIRE", "SETEX", " PX ", "RESTORE"].iter().any(|word| command.contains(word)))
-}
-
 #[test]
 fn moves_change_no_reply() {
     check(
@@ -172,10 +167,9 @@ fn failed_and_overtaken_transfers_change_no_reply() {
 #[test]
 fn writes_of_a_node_that_misses_a_move_arrive_once() {
     check(150, |line, _, rng| match &line {
-        _ if has_ttl(&line) => Vec::new(),
         Line::Evict(..) => Vec::new(),
         Line::Heal => vec![Line::Move(rng.u64(..2) * rng.u64(..1_000))],
-        _ => vec![line],
+        _ => vec![with_distant_ttls(line)],
     });
 }
 
@@ -193,6 +187,20 @@ move 0
 a: PEXPIRETIME {t}s0 => 1900000000000
 a: GET {t}s1 => \"new\"
 a: HPEXPIRETIME {t}h0 FIELDS 1 p => 1900000000001";
+    let scenario = Scenario::parse(text);
+    scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+}
+
+/// The move has faults, so the node borrows the key first. Its TTL then names a copy that is removed again.
+#[test]
+fn ttl_of_a_borrowed_value_does_not_pass_to_the_value_that_has_replaced_it() {
+    let text = "== borrowed 5
+a: SET {far}n0 40 PX 1000001500
+cut a c
+b: SET {far}n0 10
+c: PEXPIRE {far}n0 1000001500
+move 175
+e: PEXPIRETIME {far}n0 => -1";
     let scenario = Scenario::parse(text);
     scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
 }

@@ -294,20 +294,42 @@ impl Partition {
         if undone.is_empty() {
             return Ok(());
         }
+        let twins = self.twins_of(txn, open, &cell, &undone)?;
         self.change(txn, open, cell, None, undone.clone(), pending);
 
-        let mut cell = self.load_cell(txn, open, id.clone())?;
-        let twins = Values::of(&cell.state.live);
-        if id.kind == CellKind::Value {
-            cell = self.load_cell(txn, open, CellId::deadline())?;
-        }
-        let names_undone = |label| matches!(label, Label::ValueTtl(value) if undone.contains(&value));
+        let ttl_cell = if id.kind == CellKind::Value { CellId::deadline() } else { id.clone() };
+        let cell = self.load_cell(txn, open, ttl_cell)?;
         let mut orphans = cell.state.live.clone();
-        orphans.retain(|dot, entry| !dots.contains(dot) && Label::all(dot, entry).any(names_undone));
+        orphans.retain(|dot, ttl| !dots.contains(dot) && named_values((dot, ttl)).any(|value| undone.contains(&value)));
+        if orphans.is_empty() {
+            return Ok(());
+        }
         let mut import = Import { partition: self, txn, open, cell, pending };
         import.add_ttls(&orphans, &twins);
+        // A TTL whose value is gone would pass to the next derived value that arrives.
+        import.remove(orphans.dots().copied().collect());
         import.store();
         Ok(())
+    }
+
+    /// Maps each value of a cell to those that stand for it once some are undone: itself, or its other copies and what was derived from them.
+    fn twins_of(&self, txn: &Txn<'_>, open: &OpenKey, cell: &OpenCell, undone: &Context) -> Result<Values, StoreError> {
+        let key_ttls = self.load_cell(txn, open, CellId::deadline())?.state.live;
+        let mut references = self.ttl_references(txn, &open.key)?;
+        let mut values = Values { referenced: Some(Context::new()), ..Values::default() };
+        for (dot, entry) in cell.state.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()) {
+            if !undone.contains(dot) {
+                values.rename(dot, entry, *dot);
+                continue;
+            }
+            let identity = Identity::of(self.id, cell.id.kind, dot, entry);
+            references.values.insert(cell.id.clone(), identity.map(|it| it.id).into_iter().collect());
+            let copies = references.resolve(self.id, &cell.id, &cell.state.live, &key_ttls).unwrap_or_default();
+            for twin in copies.minus(undone).dots() {
+                values.rename(dot, entry, twin);
+            }
+        }
+        Ok(values)
     }
 }
 
@@ -336,6 +358,10 @@ impl Import<'_, '_> {
         self.partition.change_open(self.txn, self.open, &mut self.cell, Some(content), replaced, self.pending);
         self.pending.env = env;
         dot
+    }
+
+    fn remove(&mut self, dots: Context) {
+        self.partition.change_open(self.txn, self.open, &mut self.cell, None, dots, self.pending);
     }
 
     /// Returns the new dots of the values that were derived from others.

@@ -85,6 +85,10 @@ pub(super) fn import_instead(
 
 /// Removes the borrowed copies of a cell.
 pub(super) fn end(name: &[u8], cell: &CellId, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    // The borrowed TTL of a string would otherwise be taken for a client's, and pass to the delivered value.
+    if cell.kind == CellKind::Value {
+        end(name, &CellId::deadline(), keys)?;
+    }
     let note = note_name(name, cell);
     for loan in read_note::<Loan>(&note, keys)? {
         keys.undo_import(name, cell, &loan.copy)?;
