@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use clap::Parser;
+use replica::sim::Outcome;
 use simulator::{Fault, Plan, Scene, run, run_counting, run_patching};
 
 const MIN_CALM_SECONDS: u64 = 20;
@@ -144,13 +145,20 @@ fn main() -> ExitCode {
             if seed >= from + seeds {
                 return;
             }
-            let outcome = if counters {
-                run_counting(seed, &plan)
-            } else if patches {
-                run_patching(seed, &plan).0
-            } else {
-                run(seed, &plan)
+            let run_seed = || {
+                if counters {
+                    run_counting(seed, &plan)
+                } else if patches {
+                    run_patching(seed, &plan).0
+                } else {
+                    run(seed, &plan)
+                }
             };
+            // A failed assertion has printed its message, but not its seed.
+            let outcome = std::panic::catch_unwind(run_seed).unwrap_or_else(|_| Outcome {
+                violation: Some("a node has panicked".to_owned()),
+                ..Outcome::default()
+            });
             let totals = &mut *totals.lock().unwrap_or_else(PoisonError::into_inner);
             totals.acknowledged += outcome.acknowledged;
             totals.stood_in += outcome.stood_in;

@@ -1,7 +1,7 @@
 //! A test of the tests: takes guards out of the replication code, one at a time, in a copy of the workspace, and lets
 //! the simulator find out, or a test where no simulator can. One that stays unnoticed is a failure.
 //!
-//! The *control* comes first: each check runs on the code as it is, and must pass. Otherwise it would notice every mutant.
+//! Then each test or seed that has noticed a mutant runs on the code as it is. This *control* must pass, or it would notice every mutant.
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names or files contain one of them.
 
@@ -13,10 +13,13 @@ mod pipelines;
 mod routes;
 mod rules;
 mod terms;
+mod workspace;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use crate::workspace::{Check, Workspace};
 
 /// A guard taken out.
 struct Mutant {
@@ -30,7 +33,6 @@ struct Mutant {
     args: &'static [&'static str],
 }
 
-const SEEDS: &str = "1000";
 const THREE: &[&str] = &["--nodes", "3"];
 const FIVE: &[&str] = &["--nodes", "5"];
 const JOIN: &[&str] = &["--join"];
@@ -420,131 +422,62 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let has_word = |text: &str| words.iter().any(|word| text.contains(word));
     let is_chosen = |mutant: &&Mutant| words.is_empty() || has_word(mutant.name) || has_word(mutant.file);
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_owned).unwrap_or_default();
-    let work_dir = root.join("target/mutants");
-    let mut failed = 0;
-    if let Err(why) = copy(&root, &work_dir.join("tree")) {
-        eprintln!("the workspace cannot be copied to {}: {why}", work_dir.display());
-        return ExitCode::FAILURE;
-    }
     let chosen: Vec<&Mutant> = all().filter(is_chosen).collect();
     if chosen.is_empty() {
         eprintln!("no mutant has any of the words {words:?}");
         return ExitCode::FAILURE;
     }
-    if let Err(why) = run_control(&chosen, &work_dir) {
-        eprintln!("{why}");
-        return ExitCode::FAILURE;
-    }
-    for (at, mutant) in chosen.iter().enumerate() {
-        let found = try_one(mutant, &work_dir);
-        let verdict = match &found {
-            Ok(Some(violation)) => format!("caught: {violation:.110}"),
-            Ok(None) => format!("UNNOTICED in {SEEDS} seeds"),
-            Err(why) => format!("CANNOT BE TRIED: {why}"),
+    let workspace = match Workspace::copy() {
+        Ok(workspace) => workspace,
+        Err(why) => {
+            eprintln!("the workspace cannot be copied: {why}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let (catches, missed) = try_mutants(&chosen, &workspace);
+    let failed_controls = run_controls(&catches, &workspace);
+    println!("{} guards taken out, {missed} not noticed, {failed_controls} controls failed", chosen.len());
+    if missed + failed_controls == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns the checks that have noticed a mutant, and the number of the other mutants.
+fn try_mutants(mutants: &[&Mutant], workspace: &Workspace) -> (BTreeSet<Check>, usize) {
+    let mut catches = BTreeSet::new();
+    let mut missed = 0;
+    for (at, mutant) in mutants.iter().enumerate() {
+        let began = Instant::now();
+        let verdict = match workspace.try_mutant(mutant) {
+            Ok(Some(failure)) => {
+                catches.insert(failure.replay);
+                format!("caught: {:.130}", failure.message)
+            }
+            Ok(None) => {
+                missed += 1;
+                "UNNOTICED".to_owned()
+            }
+            Err(why) => {
+                missed += 1;
+                format!("CANNOT BE TRIED: {why}")
+            }
         };
-        println!("{}/{} {} ({}): {verdict}", at + 1, chosen.len(), mutant.name, mutant.file);
-        failed += usize::from(!matches!(found, Ok(Some(_))));
+        let seconds = began.elapsed().as_secs();
+        println!("{}/{} {} ({}, {seconds} s): {verdict}", at + 1, mutants.len(), mutant.name, mutant.file);
     }
-    println!("{} guards taken out, {failed} not noticed", chosen.len());
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    (catches, missed)
 }
 
-/// Runs each check of these mutants once, without any of them.
-fn run_control(mutants: &[&Mutant], work_dir: &Path) -> Result<(), String> {
-    let checks: BTreeSet<&[&str]> = mutants.iter().map(|mutant| mutant.args).collect();
-    for args in checks {
-        match check(args, work_dir) {
-            Ok(None) => println!("control {args:?}: passes"),
-            Ok(Some(violation)) => return Err(format!("control {args:?} FAILS WITHOUT A MUTANT: {violation}")),
-            Err(why) => return Err(format!("control {args:?} CANNOT BE TRIED: {why}")),
+/// Runs checks without any mutant, and returns how many do not pass.
+fn run_controls(checks: &BTreeSet<Check>, workspace: &Workspace) -> usize {
+    let mut failed = 0;
+    for check in checks {
+        match workspace.run(check) {
+            Ok(None) => continue,
+            Ok(Some(failure)) => println!("control {check:?} FAILS WITHOUT A MUTANT: {}", failure.message),
+            Err(why) => println!("control {check:?} CANNOT BE TRIED: {why}"),
         }
+        failed += 1;
     }
-    Ok(())
-}
-
-/// Copies the sources, so that a run that is stopped leaves nothing behind.
-fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let (name, target) = (entry.file_name(), to.join(entry.file_name()));
-        if name == "target" || name.to_string_lossy().starts_with('.') {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
-        } else if std::fs::read(&target).ok() != Some(std::fs::read(entry.path())?) {
-            // What is the same keeps its time, and need not be built again.
-            std::fs::copy(entry.path(), &target)?;
-        }
-    }
-    Ok(())
-}
-
-/// The first violation, if there is any.
-fn try_one(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
-    let file: PathBuf = work_dir.join("tree").join(mutant.file);
-    let text = std::fs::read_to_string(&file).map_err(|why| why.to_string())?;
-    if text.matches(mutant.guard).count() != 1 {
-        return Err(format!("the guard does not stand once in {}", mutant.file));
-    }
-    std::fs::write(&file, text.replace(mutant.guard, mutant.replacement)).map_err(|why| why.to_string())?;
-    let outcome = check(mutant.args, work_dir);
-    std::fs::write(&file, text).map_err(|why| why.to_string())?;
-    outcome
-}
-
-/// Runs tests or the simulator on the copy, and returns the first failure.
-fn check(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
-    if args.first() == Some(&"test") { test(args, work_dir) } else { simulate(args, work_dir) }
-}
-
-fn cargo(work_dir: &Path) -> Command {
-    let mut run = Command::new(env!("CARGO"));
-    run.current_dir(work_dir.join("tree"))
-        .env("CARGO_TARGET_DIR", work_dir.join("build"))
-        .env("RUSTFLAGS", "-Awarnings");
-    // Each is built once and runs for seconds: what counts is how fast it is built.
-    run.env("CARGO_PROFILE_RELEASE_LTO", "off").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
-    run.env("CARGO_PROFILE_RELEASE_DEBUG", "false").env("CARGO_INCREMENTAL", "1");
-    run
-}
-
-/// The first test that fails, if there is any.
-fn test(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
-    let mut run = cargo(work_dir);
-    // The copy has no `.cargo`, and lies three folders below the checkout.
-    run.args(args).args(["--config", "../../../.cargo/optimized.toml"]).env("DOTTED_SEED_SCALE", "1");
-    // With small codegen units, little besides the changed module is optimized again.
-    for package in ["replica", "server"] {
-        run.arg("--config").arg(format!("profile.dev.package.{package}.codegen-units=256"));
-    }
-    let output = run.args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    match stdout.lines().find(|line| line.ends_with("... FAILED")) {
-        Some(failed) => Ok(Some(failed.to_owned())),
-        None if output.status.success() => Ok(None),
-        None => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-    }
-}
-
-fn simulate(args: &[&str], work_dir: &Path) -> Result<Option<String>, String> {
-    let mut run = cargo(work_dir);
-    run.args(["run", "--release", "-q", "-p", "dotted-tests", "--bin", "simulate", "--"]);
-    run.args(["--first", "--seeds", SEEDS]).args(args);
-    let output = run.output().map_err(|why| why.to_string())?;
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    match stdout.lines().find(|line| line.starts_with("seed ")) {
-        Some(violation) => Ok(Some(violation.to_owned())),
-        None if stdout.contains(" violations") => Ok(None),
-        // One that does not run any more is noticed as well, unless it did not even build.
-        None => {
-            let why = String::from_utf8_lossy(&output.stderr).into_owned();
-            let panic = why.lines().find(|line| line.contains("panicked")).map(str::to_owned);
-            panic.map(Some).ok_or_else(|| why.lines().find(|line| line.contains("error")).unwrap_or(&why).to_owned())
-        }
-    }
+    failed
 }
 
 #[cfg(test)]
