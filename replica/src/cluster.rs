@@ -1,7 +1,7 @@
 //! Cluster membership: joining, gossip of the member list, and liveness.
 //!
-//! Like the core, this is a state machine that takes events and returns actions. A member that has been silent for too
-//! long, or reports that it does not hear this node, is skipped until both hear each other again. Liveness never
+//! Like the core, this is a state machine that takes events and returns actions. A member that is unreachable,
+//! or reports that it does not hear this node, is skipped until both hear each other again. Liveness never
 //! changes ownership.
 
 mod automatic;

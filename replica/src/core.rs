@@ -155,7 +155,7 @@ impl Core {
             Event::Peer(_, message) => Some(message.partition()),
             _ => None,
         };
-        // A slice takes longer than its pause. If any event could begin the next one, each would wait for a slice of its own.
+        // A slice of background work takes longer than its pause. If any event could begin the next one, each would wait for a slice of its own.
         let may_apply_slice = matches!(event, Event::Due | Event::Tick);
         match event {
             Event::Client(id, request) => {

@@ -17,6 +17,9 @@
 //!
 //! Two words group these. A peer is *passed over* if it is silent or has stepped aside, and coordinates only if no other owner can.
 //! It is *impaired* if it is silent or has stepped aside for its disk, and a sloppy quorum does not wait for it.
+//!
+//! The cluster publishes its verdicts as a [`View`](crate::View), in which an unreachable peer is not `alive`. The core gets that as an
+//! event (`core/view.rs`), and then retries or recounts the requests in flight (`core/coordinate/pending.rs`).
 
 mod health;
 mod swim;

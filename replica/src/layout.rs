@@ -113,7 +113,7 @@ impl View {
         self.coordinator_for(partition, Locality::Cluster)
     }
 
-    /// The destination of reads and writes: the first live owner, or else the first stand-in.
+    /// The destination of reads and writes: the coordinator, or else the first stand-in.
     pub(crate) fn first_hop(&self, route: Route) -> Option<NodeId> {
         self.coordinator_for(route.partition, route.locality).or_else(|| self.stand_ins_on(route).first().copied())
     }

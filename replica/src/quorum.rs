@@ -1,7 +1,8 @@
 //! Quorums and receipts: the nodes that must take part in a request, and those that did.
 //!
-//! A *sloppy* quorum (Dynamo, section 4.6) uses the live nodes: the next node in preference order stands in for each
-//! unreachable owner. If owners and stand-ins together are fewer than `R` or `W`, those are enough. A *strict* quorum
+//! A *sloppy* quorum (Dynamo, section 4.6) uses the live nodes: the highest-ranked live node that is no owner stands in
+//! for each unreachable owner (`layout/sloppy_quorum.rs`).
+//! If owners and stand-ins together are fewer than `R` or `W`, those are enough. A *strict* quorum
 //! uses only owners. A stand-in that has no data for a key never counts as an answer to a read.
 
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! 'F' p:2 't'                                     -> u64        the latest term that this node has promised
 //! 'N' p:2                                         -> Waiting    unmet dependencies, and the transfers that wait; usually absent
-//! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, needs and changes
+//! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, dependencies and changes
 //! 'P' p:2 source:16 number:8                      -> Page       a page of a transfer that waits
 //! ```
 //! Numbers in keys are big-endian. `h` is 48 bits of the key's hash, so that a scan cursor fits in a number. A value is

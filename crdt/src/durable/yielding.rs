@@ -194,7 +194,7 @@ where
         }
         let dots = match &self.defaults {
             Some(overlay) if overlay.has_all_dots_of(defaults) => CausalContext::new(),
-            // Those of other versions of the app are among them. The app's own take the place of those of 0.3.0.
+            // Some are from other versions of the app. Those with the dots of 0.3.0 are left out: the app's own replace them.
             Some(_) => default_dots(defaults.context()),
             // The app has not supplied its defaults since the start, or its store cannot show any.
             None => defaults.context().clone(),

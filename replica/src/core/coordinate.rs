@@ -2,12 +2,15 @@
 //!
 //! A request takes these steps, unless the [`fast`] path takes it:
 //!
-//! 1. It waits for its turn in the [`pipeline`] of its connection.
+//! 1. It waits for its turn in the [`pipeline`] of its connection. `pipeline/start.rs` takes the next two steps.
 //! 2. [`route`] finds its coordinator, and forwards it if that is another node.
 //! 3. [`read`] answers a read once this node has the writes of a quorum. [`mod@write`] applies a write and sends its delta,
 //!    once the other owners have [handed the partition over](handover).
 //! 4. A write or a forwarded request waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
 //! 5. [`pending`] counts the responses, and answers once the quorum is reached, impossible or timed out.
+//!
+//! If the coordinator fails meanwhile, [`retry`] sends the request to the next owner. An owner that returns coordinates again once it
+//! has caught up ([`stale`]).
 
 mod busy;
 mod catch_up;

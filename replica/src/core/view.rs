@@ -81,7 +81,7 @@ impl Core {
                 copy.update_min_copies(view, is_serving, has_skipped);
                 copy.catch_up.applies_on_arrival |= !is_serving;
                 if is_serving && !were.is_some_and(|were| were.serving.contains(&me)) {
-                    copy.stop_applying_on_arrival();
+                    copy.try_stop_applying_on_arrival();
                 }
                 if copy.has_waiting() {
                     self.receiver.mark_ready(partition);

@@ -5,7 +5,7 @@
 //! cell, and the cell's current state. Invariant: a readable owner shows only whole writes, each with all that its
 //! coordinator had applied, except for dots that were lost: at some moment no member had applied or held them.
 //!
-//! Left out: values (so the order within a step is immaterial), pages in flight (a transfer may close late instead),
+//! Left out: values (so the order within an atomic apply is immaterial), pages in flight (a transfer may close late instead),
 //! releases that overlap, and the delay with which a restart or a change of members or owners becomes known.
 
 mod checks;
@@ -31,7 +31,7 @@ enum Guard {
     AuthorRemembersNeeds,
     PageNeedsClock,
     PageNeedsSendersNeeds,
-    /// The rest of a step counts as part of the sender's clock.
+    /// The rest of an atomic apply counts as part of the sender's clock.
     PageNeedsRestOfStep,
     EmptyPage,
     HoldsDeltas,
@@ -87,7 +87,7 @@ struct CausalOrder {
     prelude: &'static [Action],
     /// Each happens at most once, at any time.
     faults: &'static [Action],
-    /// Whether other events can come between an arrival, the step that it closes, and the pieces of that step.
+    /// Whether other events can come between an arrival, the atomic apply that it closes, and the pieces of that apply.
     has_slow_steps: bool,
     without: &'static [Guard],
 }
@@ -95,7 +95,7 @@ struct CausalOrder {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Write {
     dots: Set,
-    needs: Set,
+    dependencies: Set,
     /// What its coordinator had applied. Only the properties read this.
     past: Set,
 }
@@ -104,9 +104,9 @@ struct Write {
 struct Transfer {
     dots: Set,
     state: Set,
-    /// The needs that the sender has in its clock, and the others.
+    /// The dependencies that the sender has in its clock, and the others.
     clock: Set,
-    needs: Set,
+    dependencies: Set,
     vouched: Set,
 }
 
@@ -124,7 +124,7 @@ struct Node {
     clock: Set,
     /// The state of the cells, which can be ahead of the clock.
     shown: Set,
-    needs: Set,
+    dependencies: Set,
     released: Set,
     held: Set,
     /// By source. The node's own place has its release, whose dots are the released ones.
@@ -181,8 +181,8 @@ enum Action {
     Leave(usize),
 }
 
-fn covers(have: Set, needs: Set) -> bool {
-    needs & !have == 0
+fn covers(have: Set, dependencies: Set) -> bool {
+    dependencies & !have == 0
 }
 
 fn union(sets: impl IntoIterator<Item = Set>) -> Set {
@@ -203,7 +203,7 @@ impl Node {
     }
 
     fn is_waiting(&self) -> bool {
-        self.held | self.needs != 0 || self.is_in_step() || self.transfers != [Transfer::default(); NODES]
+        self.held | self.dependencies != 0 || self.is_in_step() || self.transfers != [Transfer::default(); NODES]
     }
 
     fn apply(&mut self, dots: Set, state: Set) {
@@ -215,12 +215,12 @@ impl Node {
     fn strip(&mut self) {
         let (missing, hidden) = (!self.clock, !self.shown);
         self.released &= missing;
-        self.needs &= missing & !self.released;
+        self.dependencies &= missing & !self.released;
         self.acked_sloppy &= missing;
         self.acked_strict &= missing;
-        for Transfer { dots, state, clock, needs, vouched } in &mut self.transfers {
+        for Transfer { dots, state, clock, dependencies, vouched } in &mut self.transfers {
             (*dots, *clock, *vouched) = (*dots & missing, *clock & missing, *vouched & missing);
-            (*state, *needs) = (*state & hidden, *needs & missing & !self.released);
+            (*state, *dependencies) = (*state & hidden, *dependencies & missing & !self.released);
         }
     }
 }
@@ -230,13 +230,13 @@ impl World {
         self.writes.iter().filter(move |write| write.dots & dots != 0)
     }
 
-    /// The needs that no waiting piece supplies.
+    /// The dependencies that no waiting piece supplies.
     fn wanted(&self, at: usize) -> Set {
         let node = &self.nodes[at];
-        let of_deltas = union(self.deltas(node.held).map(|delta| delta.needs));
-        let of_transfers = union(node.transfers.iter().map(|transfer| transfer.clock | transfer.needs));
+        let of_deltas = union(self.deltas(node.held).map(|delta| delta.dependencies));
+        let of_transfers = union(node.transfers.iter().map(|transfer| transfer.clock | transfer.dependencies));
         let waiting = node.held | node.step.deltas | node.step.dots | union(node.transfers.iter().map(|it| it.dots));
-        (node.needs | of_deltas | of_transfers) & !(node.clock | node.released | waiting)
+        (node.dependencies | of_deltas | of_transfers) & !(node.clock | node.released | waiting)
     }
 }
 
@@ -252,7 +252,7 @@ impl CausalOrder {
     fn is_readable(&self, node: &Node) -> bool {
         node.role == Role::Owner
             && !(node.is_in_step() && self.has(Guard::StepBlocksReads))
-            && self.under(Guard::NeedsBlockReads, node.needs) == 0
+            && self.under(Guard::NeedsBlockReads, node.dependencies) == 0
     }
 
     fn write(&self, world: &mut World) -> Option<()> {
@@ -262,12 +262,12 @@ impl CausalOrder {
         let node = &mut world.nodes[author];
         require(self.is_readable(node) || node.role == Role::StandIn && !node.is_in_step())?;
         let dots = cells << (2 * number);
-        let needs = self.under(Guard::DeltaNeedsPrevious, node.previous)
+        let dependencies = self.under(Guard::DeltaNeedsPrevious, node.previous)
             | self.under(Guard::DeltaNeedsOthers, node.clock & !node.told);
-        world.writes[number] = Write { dots, needs, past: node.shown | earlier };
+        world.writes[number] = Write { dots, dependencies, past: node.shown | earlier };
         world.minted += 1;
         node.apply(dots, dots);
-        node.needs |= self.under(Guard::AuthorRemembersNeeds, needs);
+        node.dependencies |= self.under(Guard::AuthorRemembersNeeds, dependencies);
         (node.previous, node.told) = (1 << dots.ilog2(), node.clock);
         let is_at_risk = self.faults.iter().any(|it| matches!(it, Action::Crash { loses, .. } if loses & dots != 0));
         node.unflushed = if is_at_risk { node.unflushed | dots } else { 0 };
@@ -278,8 +278,8 @@ impl CausalOrder {
         require(node.role != Role::Removed && !covers(node.clock, delta.dots))?;
         if node.role != Role::Owner {
             node.apply(delta.dots, delta.dots);
-            node.needs |= self.under(Guard::RemembersNeeds, delta.needs);
-        } else if covers(node.clock | node.released, self.under(Guard::HoldsDeltas, delta.needs)) {
+            node.dependencies |= self.under(Guard::RemembersNeeds, delta.dependencies);
+        } else if covers(node.clock | node.released, self.under(Guard::HoldsDeltas, delta.dependencies)) {
             node.apply(delta.dots, delta.dots);
         } else {
             node.held |= delta.dots;
@@ -307,24 +307,24 @@ impl CausalOrder {
         let state = sender.shown & union(CELLS.into_iter().filter(|cell| cell & dots != 0));
         let rest = self.under(Guard::PageNeedsRestOfStep, sender.step.deltas | sender.step.dots);
         let clock = self.under(Guard::PageNeedsClock, sender.clock) | rest;
-        let needs = self.under(Guard::PageNeedsSendersNeeds, sender.needs);
+        let dependencies = self.under(Guard::PageNeedsSendersNeeds, sender.dependencies);
         if node.role == Role::Owner {
             let transfer = &mut node.transfers[from];
             transfer.dots |= dots;
             transfer.state |= state;
             transfer.clock |= clock;
-            transfer.needs |= needs;
-            if self.under(Guard::NeedySenderDoesNotVouch, sender.needs | rest) == 0 {
+            transfer.dependencies |= dependencies;
+            if self.under(Guard::NeedySenderDoesNotVouch, sender.dependencies | rest) == 0 {
                 transfer.vouched |= self.under(Guard::SenderVouches, sender.clock);
             }
         } else {
             node.apply(dots, state);
-            node.needs |= self.under(Guard::RemembersNeeds, clock | needs);
+            node.dependencies |= self.under(Guard::RemembersNeeds, clock | dependencies);
         }
         Some(())
     }
 
-    /// Makes a step of the largest set of waiting pieces that covers its own needs.
+    /// Makes an atomic apply of the largest set of waiting pieces that covers its own dependencies.
     fn close(&self, world: &mut World, at: usize) -> Option<()> {
         let mut node = world.nodes[at];
         require(node.is_waiting() && !node.is_in_step())?;
@@ -343,9 +343,9 @@ impl CausalOrder {
             let fetched = if self.has(Guard::SendersClockIsFetched) { applied } else { met };
             let vouched = node.clock | union(closed.iter().map(|transfer| transfer.vouched));
             let before = (deltas, closed);
-            let is_closed = |delta: &&Write| covers(met, delta.needs) || covers(vouched, delta.dots);
+            let is_closed = |delta: &&Write| covers(met, delta.dependencies) || covers(vouched, delta.dots);
             deltas = union(world.deltas(deltas).filter(is_closed).map(|delta| delta.dots));
-            for transfer in closed.iter_mut().filter(|it| !covers(met, it.needs) || !covers(fetched, it.clock)) {
+            for transfer in closed.iter_mut().filter(|it| !covers(met, it.dependencies) || !covers(fetched, it.clock)) {
                 *transfer = Transfer::default();
             }
             if before == (deltas, closed) {
@@ -408,13 +408,14 @@ impl CausalOrder {
         } else {
             world.inquiry = None;
             let dots = if self.has(Guard::Ticket) { dots } else { dots & world.wanted(asker) };
-            let (node, needs) = (&mut world.nodes[asker], self.under(Guard::ReleaseNeedsClocks, inquiry.reported));
+            let (node, dependencies) =
+                (&mut world.nodes[asker], self.under(Guard::ReleaseNeedsClocks, inquiry.reported));
             if node.role == Role::Owner {
                 node.transfers[asker].dots |= dots;
-                node.transfers[asker].needs |= needs;
+                node.transfers[asker].dependencies |= dependencies;
             } else {
                 node.released |= dots;
-                node.needs |= needs;
+                node.dependencies |= dependencies;
             }
         }
         Some(())
@@ -427,7 +428,7 @@ impl CausalOrder {
         let copy = self.under(Guard::DropWaitsForOwners, node.clock);
         require(world.nodes.iter().all(|other| other.role != Role::Owner || covers(other.clock, copy)))?;
         let released = node.released & !self.under(Guard::DropForgetsReleased, node.released);
-        world.nodes[at] = Node { clock: 0, shown: 0, needs: 0, held: 0, told: 0, released, ..node };
+        world.nodes[at] = Node { clock: 0, shown: 0, dependencies: 0, held: 0, told: 0, released, ..node };
         Some(())
     }
 
@@ -437,7 +438,7 @@ impl CausalOrder {
         let node = &mut world.nodes[at];
         match (action, node.role) {
             (_, Role::Removed) => return None,
-            (Action::Serve(_), Role::Bootstrapping) if self.under(Guard::NeedsBlockServing, node.needs) == 0 => {
+            (Action::Serve(_), Role::Bootstrapping) if self.under(Guard::NeedsBlockServing, node.dependencies) == 0 => {
                 node.role = Role::Owner;
             }
             (Action::Join(_), Role::StandIn) if node.held == 0 => node.role = Role::Bootstrapping,

@@ -18,7 +18,7 @@ const OWNERS: [usize; 2] = [0, 1];
 const RETIRED: usize = 2;
 const LATE_INCREMENT: Events = 2;
 const MAX_EVENTS: usize = 7;
-/// The counter of the first event. The mark of a carry lies before it.
+/// The counter of the first event. The mark of a folded sum lies before it.
 const FIRST_COUNTER: u64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

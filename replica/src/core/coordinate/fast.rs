@@ -1,5 +1,5 @@
 //! The fast path of a cluster: a write with a sloppy quorum, on an owner whose partition may use
-//! [bundles](crate::core::bundles).
+//! [bundles](crate::core::replicate::bundles).
 //!
 //! It is the ordinary protocol with less state. A request waits in a queue, and a bit stands for each owner that has
 //! answered. Whatever else may happen to it, such as a refusal, a delay or a new view, first *promotes* it to an ordinary

@@ -1,4 +1,4 @@
-//! The one way in which a partition changes its coordinator: an owner *claims* a route before it executes a write on it.
+//! The one way in which a partition changes its coordinator: an owner *claims* a [`Route`] before it executes a write on it.
 //!
 //! 1. It asks every other reachable owner for a *grant*.
 //! 2. An owner that grants stops executing, and sends its clock.

@@ -1,4 +1,4 @@
-//! Runs requests on large keys as [jobs](crate::core::jobs).
+//! Runs requests on large keys as [jobs](crate::core::local::jobs).
 
 use std::sync::Arc;
 

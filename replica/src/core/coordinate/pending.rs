@@ -1,5 +1,7 @@
 //! Counts the responses to a pending request, and ends it once its quorum is reached, impossible or timed out.
 //!
+//! The rule for a write is `Replicas::verdict_of_write` in `layout/sloppy_quorum.rs`. By default `W` is a majority of the owners.
+//!
 //! A request is removed from the pending ones when it ends, so a late response finds nothing to count towards.
 
 use std::collections::BTreeSet;

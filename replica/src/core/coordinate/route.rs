@@ -1,6 +1,7 @@
 //! Routing: executes a request on this node, or forwards it to another.
 //!
-//! The coordinator of a partition is its first reachable owner that is not passed over. Every request arrives at [`Coordinator::on_request`]. When its turn
+//! The coordinator of a partition is its first reachable owner that is not [passed over](crate::failure_detection).
+//! Every request arrives at [`Coordinator::on_request`]. When its turn
 //! has come, [`Coordinator::next_hop`] chooses its node, and [`forward`] sends it there.
 
 mod changes;

@@ -26,7 +26,7 @@ impl Coordinator<'_> {
         let reachable = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
         // A member that has not heard of this node's return still turns to the next owner.
         let is_known = view.detours.values().all(|detour| *detour != Detour::Unknown);
-        // An owner that has not connected yet may be the deputy, and its deltas do not arrive here.
+        // An owner that has not connected yet may coordinate in this one's place, and its deltas do not arrive here.
         let is_recent = |since_ms: u64| now_ms <= since_ms + 2 * SILENCE_MS;
         let awaits_link = copy.catch_up.resumed_at_ms.is_some_and(is_recent)
             && replicas.serving.iter().any(|node| view.detours.contains_key(node));

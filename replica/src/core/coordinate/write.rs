@@ -3,7 +3,7 @@
 //! 1. [`Coordinator::coordinate_write`] applies the write to this node's copy. The changes that it makes are its delta.
 //! 2. [`Coordinator::replicate`] sends the delta, without waiting for this node's disk.
 //! 3. Each recipient merges the delta and acknowledges it (`core/receive/deltas.rs`). This node acknowledges too.
-//!    For a write in a term, they vote instead.
+//!    For a write in a [term](super::terms), they vote instead.
 //! 4. [`acks`] receives the acknowledgements, and answers at the quorum. That happens on this node, or on the owner that
 //!    forwarded the write ([`Coordinator::forwarder_quorum`]).
 //!
@@ -37,7 +37,7 @@ struct OutgoingWrite {
     /// The result for the client.
     written: Written,
     changes: Vec<Change>,
-    /// Clones of `changes` that a job has made on its own thread.
+    /// Clones of `changes` that a [job](crate::core::local::jobs) has made on its own thread.
     copies: Vec<Vec<Change>>,
     /// The events that a recipient must have before it shows the write.
     dependencies: Residual,

@@ -32,7 +32,7 @@ impl Ownership {
         let is_bootstrapped = replicas.filling.contains(&local.me.node) && copy.is_bootstrapped(view);
         let serves = replicas.serving.contains(&local.me.node) && !local.partitions_to_bootstrap.contains(&partition);
         if is_bootstrapped || (serves && copy.can_pull()) {
-            copy.stop_applying_on_arrival();
+            copy.try_stop_applying_on_arrival();
         }
         if is_bootstrapped && !copy.applies_on_arrival() && copy.is_whole() {
             // Previous owners drop their copies once they learn of this, so the data must be on disk first.

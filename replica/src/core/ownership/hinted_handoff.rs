@@ -3,8 +3,9 @@
 //! 1. A sloppy quorum (`layout/sloppy_quorum.rs`) names one stand-in for each unreachable owner, and the coordinator sends it every delta.
 //! 2. The stand-in applies them to a copy of the partition, as far as it has [room](Ownership::free_hint_bytes).
 //! 3. Since it holds a partition that it does not own, it sends its clock to the owners in each round of anti-entropy. They pull
-//!    what they lack.
-//! 4. It [drops its copy](Ownership::try_finish_handoff) once every owner has reported all of it.
+//!    what they lack (`Core::sync_partition` and `Core::on_clock` in `core/rounds.rs`). The returning owner pulls from the other owners too.
+//! 4. It [drops its copy](Ownership::try_finish_handoff) once every owner has reported all of it. `Receiver::try_finish_move`
+//!    checks that after each clock that arrives.
 //!
 //! In Dynamo, a *hint* names the owner for which a write is meant, and the write is deleted once that owner has it. Here no write
 //! has a hint: the clocks show who lacks what. And the stand-in waits for all owners, so a write never has fewer copies than were

@@ -1,7 +1,7 @@
 //! The replica's side of a write: applies a delta in causal order, and acknowledges it once it is durable enough.
 //!
-//! A delta in a bundle comes here only if it is unusual; `bundles/receive.rs` applies the others. The replica's side of
-//! a read is in `replicate/fetch.rs`.
+//! A delta in a bundle comes here only if it is unusual; `receive/bundles.rs` applies the others. The replica's side of
+//! a read is in `receive/fetch.rs`.
 
 use crate::core::Action;
 use crate::core::local::turn_state::TurnState;

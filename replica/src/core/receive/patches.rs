@@ -33,7 +33,7 @@ impl ReceiverState {
 }
 
 impl Receiver<'_> {
-    /// Returns whether a delta's needs are met, and this copy has each value that it patches.
+    /// Returns whether a delta's dependencies are met, and this copy has each value that it patches.
     pub(super) fn can_patch(
         &mut self,
         turn: &mut TurnState<'_>,

@@ -99,7 +99,7 @@ impl Partition {
     }
 
     /// Makes pieces wait from now on, unless a transfer is under way.
-    pub(crate) fn stop_applying_on_arrival(&mut self) {
+    pub(crate) fn try_stop_applying_on_arrival(&mut self) {
         let is_applying = self.waiting.transfers.values().any(|transfer| transfer.is_admitted);
         self.catch_up.applies_on_arrival &= is_applying || self.inbound().is_some();
     }

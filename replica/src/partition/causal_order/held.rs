@@ -107,8 +107,8 @@ impl Partition {
     pub(super) fn next_held(&mut self, txn: &Txn<'_>) -> Result<Option<Dot>, StoreError> {
         let mut unread = Vec::new();
         for (first, _) in self.held.dots.stretches() {
-            let is_applying_atomically = self.waiting.apply_goal.as_ref().is_some_and(|goal| goal.contains(&first));
-            if self.applies_on_arrival() || is_applying_atomically || self.meta.clock.contains(&first) {
+            let is_part_of_apply = self.waiting.apply_goal.as_ref().is_some_and(|goal| goal.contains(&first));
+            if self.applies_on_arrival() || is_part_of_apply || self.meta.clock.contains(&first) {
                 return Ok(Some(first));
             }
             match self.held.blocked.get(&first) {

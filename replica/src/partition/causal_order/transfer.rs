@@ -223,7 +223,7 @@ impl Partition {
             let waiting = self.waiting_mut();
             finished.extend(waiting.transfers.extract_if(.., |_, it| is_finished(it)).map(|(source, _)| source));
             if let Some(goal) = waiting.apply_goal.take() {
-                debug_assert!(self.unmet(&goal).is_empty(), "a step meets its own needs");
+                debug_assert!(self.unmet(&goal).is_empty(), "an atomic apply meets its own dependencies");
                 self.add_dependencies(&goal);
             }
             self.catch_up.may_close_transfer = true;
@@ -277,7 +277,7 @@ impl Partition {
         Ok(sources)
     }
 
-    /// Adds to each transfer's needs those of the held deltas that it relies on, and returns whether any has grown. A node
+    /// Adds to each transfer's dependencies those of the held deltas that it relies on, and returns whether any has grown. A node
     /// of an earlier release may have applied a delta without what that needs.
     fn extend_dependencies(&mut self, txn: &Txn<'_>, sources: &BTreeSet<NodeId>) -> Result<bool, StoreError> {
         let mut has_grown = false;

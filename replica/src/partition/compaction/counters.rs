@@ -260,7 +260,7 @@ impl Partition {
         Some(Cow::Owned(observed))
     }
 
-    /// Returns the sum of the carries that a context has seen, and of its tallies whose runs are gone since.
+    /// Returns the total of the folded sums that a context has seen, and of its tallies whose runs are gone since.
     fn seen_of_folded_sums(&self, runs: &[Run], observed: &Observed) -> Option<Decimal> {
         let mut sum = Decimal::default();
         for seen in &observed.seen {

@@ -71,7 +71,7 @@ fn is_ttl(kind: CellKind, dot: &Dot, entry: &Entry) -> bool {
 }
 
 /// Returns whether a cell has more than counter resets. Those stay behind, where they apply to the increments that arrive late.
-fn is_exported(cell: &OpenCell) -> bool {
+fn has_exportable_entries(cell: &OpenCell) -> bool {
     cell.was_present || cell.state.live.iter().any(|(dot, entry)| is_ttl(cell.id.kind, dot, entry))
 }
 
@@ -133,6 +133,28 @@ impl Values {
         Self { earlier: values.map(|(dot, entry)| (*dot, entry.at)).collect(), ..Self::default() }
     }
 
+    /// Maps each value of a cell to those that stand for it once some are undone: itself, or else its other copies. If it has none,
+    /// a client has replaced those, and the values that were derived from others take its place.
+    fn after_undo(partition: PartitionId, kind: CellKind, live: &Cell, undone: &Context) -> Self {
+        let identity = |(dot, entry): (&Dot, &Entry)| Identity::of(partition, kind, dot, entry);
+        let all = || live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
+        let staying = || all().filter(|(dot, _)| !undone.contains(dot));
+        let mut values = Self { referenced: Some(Context::new()), ..Self::default() };
+        for (dot, entry) in staying() {
+            values.rename(dot, entry, *dot);
+        }
+        for (dot, entry) in all().filter(|(dot, _)| undone.contains(dot)) {
+            let mut twins: Vec<_> = staying().filter(|other| identity(*other) == identity((dot, entry))).collect();
+            if twins.is_empty() {
+                twins.extend(staying().filter(|(dot, entry)| Label::origin(dot, entry).is_some()));
+            }
+            for (twin, _) in twins {
+                values.rename(dot, entry, *twin);
+            }
+        }
+        values
+    }
+
     fn rename(&mut self, dot: &Dot, entry: &Entry, new: Dot) {
         self.renamed.push((*dot, new));
         self.renamed.extend(Label::origin(dot, entry).map(|origin| (origin, new)));
@@ -172,7 +194,7 @@ impl Partition {
             let mut bytes = 0;
             while let Some((path, stored)) = records.next(txn)? {
                 let cell = self.load_listed(txn, open, (record::cell_in(&path)?, Some(stored)))?;
-                if cell.id.kind == CellKind::Deadline || !is_exported(&cell) {
+                if cell.id.kind == CellKind::Deadline || !has_exportable_entries(&cell) {
                     continue;
                 }
                 if bytes >= max_bytes
@@ -187,7 +209,9 @@ impl Partition {
             }
         }
         let string = page.next.is_none().then(|| self.load_cell(txn, open, CellId::value())).transpose()?;
-        page.cells.extend(string.into_iter().chain([deadline]).filter(is_exported).map(|cell| pack(cell, self.id)));
+        page.cells.extend(
+            string.into_iter().chain([deadline]).filter(has_exportable_entries).map(|cell| pack(cell, self.id)),
+        );
         Ok(page)
     }
 
@@ -294,7 +318,7 @@ impl Partition {
         if undone.is_empty() {
             return Ok(());
         }
-        let twins = self.twins_of(txn, open, &cell, &undone)?;
+        let values = cell.state.live.clone();
         self.change(txn, open, cell, None, undone.clone(), pending);
 
         let ttl_cell = if id.kind == CellKind::Value { CellId::deadline() } else { id.clone() };
@@ -304,32 +328,13 @@ impl Partition {
         if orphans.is_empty() {
             return Ok(());
         }
+        let twins = Values::after_undo(self.id, id.kind, &values, &undone);
         let mut import = Import { partition: self, txn, open, cell, pending };
         import.add_ttls(&orphans, &twins);
         // A TTL whose value is gone would pass to the next derived value that arrives.
         import.remove(orphans.dots().copied().collect());
         import.store();
         Ok(())
-    }
-
-    /// Maps each value of a cell to those that stand for it once some are undone: itself, or its other copies and what was derived from them.
-    fn twins_of(&self, txn: &Txn<'_>, open: &OpenKey, cell: &OpenCell, undone: &Context) -> Result<Values, StoreError> {
-        let key_ttls = self.load_cell(txn, open, CellId::deadline())?.state.live;
-        let mut references = self.ttl_references(txn, &open.key)?;
-        let mut values = Values { referenced: Some(Context::new()), ..Values::default() };
-        for (dot, entry) in cell.state.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()) {
-            if !undone.contains(dot) {
-                values.rename(dot, entry, *dot);
-                continue;
-            }
-            let identity = Identity::of(self.id, cell.id.kind, dot, entry);
-            references.values.insert(cell.id.clone(), identity.map(|it| it.id).into_iter().collect());
-            let copies = references.resolve(self.id, &cell.id, &cell.state.live, &key_ttls).unwrap_or_default();
-            for twin in copies.minus(undone).dots() {
-                values.rename(dot, entry, twin);
-            }
-        }
-        Ok(values)
     }
 }
 

@@ -511,9 +511,9 @@ impl Partition {
 
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
         if let (Some(entry), Some(term)) = (&mut entry, pending.env.term) {
-            let has_siblings = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
+            let may_have_siblings = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
             let is_value = matches!(entry.content, Content::Value { .. });
-            if has_siblings && is_value && Label::term(&self.mint(), entry).is_none() {
+            if may_have_siblings && is_value && Label::term(&self.mint(), entry).is_none() {
                 Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
             }
         }

@@ -27,7 +27,7 @@ const LISTED_RETRACTION_BYTES: usize = 32 * 1024;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Piece {
     pub(super) removal: Removal,
-    pub(super) cargo: Cargo,
+    pub(super) page: Cargo,
     groups: Vec<groups::Progress>,
     retractions: Vec<Retraction>,
 }
@@ -244,17 +244,17 @@ fn export(
         bytes += retracted_bytes;
         // The cells follow the last retraction.
         let may_retract_more = retracted_bytes >= max_bytes.max(1);
-        let mut cargo =
+        let mut page =
             if may_retract_more { Cargo::default() } else { keys.export(&name.0, after.take().as_ref(), max_bytes)? };
         // Each change repeats the key.
-        bytes += cargo.size_bytes() + cargo.cells.len() * name.0.len();
-        let is_partial = may_retract_more || cargo.next.is_some();
-        let cells = cargo.removals();
-        node.label_writers(&name.0, keys.partition(), &mut cargo, keys.has_type_conflict(&name.0)?);
-        let groups = groups::export(&name.0, &mut cargo, keys, node)?;
+        bytes += page.size_bytes() + page.cells.len() * name.0.len();
+        let is_partial = may_retract_more || page.next.is_some();
+        let cells = page.removals();
+        node.label_writers(&name.0, keys.partition(), &mut page, keys.has_type_conflict(&name.0)?);
+        let groups = groups::export(&name.0, &mut page, keys, node)?;
         let removal =
             Removal { name, cells, is_partial, retractions: retractions.iter().map(Retraction::name).collect() };
-        pieces.push(Piece { removal, cargo, groups, retractions });
+        pieces.push(Piece { removal, page, groups, retractions });
         if is_partial || bytes >= max_bytes {
             break;
         }
@@ -277,19 +277,19 @@ fn deliver(
         return Ok(false);
     }
     let has_loans = !loans::list(1, keys)?.is_empty();
-    for Piece { removal, cargo, groups, retractions } in pieces {
+    for Piece { removal, page, groups, retractions } in pieces {
         let name = &removal.name.0;
         for retraction in &retractions {
             // A void delivery does not undo this. It is kept for entries that are still on their way from a third partition.
             keys.retract(retraction)?;
             keys.put_retraction(retraction)?;
         }
-        let import_cells = |cargo, keys: &mut Keys<'_, '_>| {
-            if has_loans { loans::import_instead(source, name, cargo, keys) } else { keys.import(name, &cargo) }
+        let import_cells = |page, keys: &mut Keys<'_, '_>| {
+            if has_loans { loans::import_instead(source, name, page, keys) } else { keys.import(name, &page) }
         };
         receipt
             .dots
-            .union(&gains.count(name, keys, |keys| groups::import(name, cargo, &groups, keys, node, import_cells))?);
+            .union(&gains.count(name, keys, |keys| groups::import(name, page, &groups, keys, node, import_cells))?);
         receipt.removals.push(removal);
     }
     ledger.add(scope, &receipt, keys).map(|()| true)
@@ -302,10 +302,10 @@ fn borrow(
     keys: &mut Keys<'_, '_>,
     node: &Node,
 ) -> Result<(), Failure> {
-    for Piece { removal, cargo, groups, .. } in pieces {
+    for Piece { removal, page, groups, .. } in pieces {
         let name = &removal.name.0;
-        let import_cells = |cargo, keys: &mut Keys<'_, '_>| loans::borrow(source, name, cargo, keys);
-        gains.count(name, keys, |keys| groups::import(name, cargo, &groups, keys, node, import_cells))?;
+        let import_cells = |page, keys: &mut Keys<'_, '_>| loans::borrow(source, name, page, keys);
+        gains.count(name, keys, |keys| groups::import(name, page, &groups, keys, node, import_cells))?;
     }
     Ok(())
 }

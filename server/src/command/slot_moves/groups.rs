@@ -42,21 +42,16 @@ fn written_at(key: &[u8], group: &[u8], keys: &Keys<'_, '_>) -> Result<Hlc, Fail
 }
 
 /// Takes the progress out of a page. A page with entries gets that of all groups.
-pub(super) fn export(
-    key: &[u8],
-    cargo: &mut Cargo,
-    keys: &Keys<'_, '_>,
-    node: &Node,
-) -> Result<Vec<Progress>, Failure> {
+pub(super) fn export(key: &[u8], page: &mut Cargo, keys: &Keys<'_, '_>, node: &Node) -> Result<Vec<Progress>, Failure> {
     let mut groups = BTreeMap::new();
-    if cargo.cells.iter().any(|cell| cell.id.kind == CellKind::Entry) {
+    if page.cells.iter().any(|cell| cell.id.kind == CellKind::Entry) {
         groups.extend(all_marks(key, keys)?);
     }
-    for cell in std::mem::take(&mut cargo.cells) {
+    for cell in std::mem::take(&mut page.cells) {
         let marks = if cell.id.kind == CellKind::Note { group::marks_in(&cell.id.name, &cell.state) } else { None };
         match marks {
             Some(marks) => drop(groups.insert(cell.id.name[1..].to_vec(), marks)),
-            None => cargo.cells.push(cell),
+            None => page.cells.push(cell),
         }
     }
     let mut progress = Vec::new();
@@ -119,15 +114,15 @@ fn store(key: &[u8], group: &[u8], note: ByteString, at: Hlc, keys: &mut Keys<'_
 /// Imports a page with `import_cells`, and merges its progress. An entry stays unread unless a side that knew it has read it.
 pub(super) fn import<T>(
     key: &[u8],
-    cargo: Cargo,
+    page: Cargo,
     progress: &[Progress],
     keys: &mut Keys<'_, '_>,
     node: &Node,
     import_cells: impl FnOnce(Cargo, &mut Keys<'_, '_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let entries = || cargo.cells.iter().filter(|cell| cell.id.kind == CellKind::Entry);
+    let entries = || page.cells.iter().filter(|cell| cell.id.kind == CellKind::Entry);
     if progress.is_empty() && entries().next().is_none() {
-        return import_cells(cargo, keys);
+        return import_cells(page, keys);
     }
     let retractions = if progress.iter().any(|it| it.floor > EntryId::MIN) {
         keys.retractions_of(key, usize::MAX)?
@@ -162,7 +157,7 @@ pub(super) fn import<T>(
         };
         merged.push((group, Marks::note_of_merge(last, unread, read), incoming.map_or(own_at, |it| it.at.max(own_at))));
     }
-    let result = import_cells(cargo, keys)?;
+    let result = import_cells(page, keys)?;
     for (group, note, at) in merged {
         store(key, &group, note, at, keys)?;
     }

@@ -38,22 +38,22 @@ pub(super) fn list(count: u32, keys: &Keys<'_, '_>) -> Result<Vec<Loan>, Failure
 pub(super) fn borrow(
     source: PartitionId,
     name: &[u8],
-    mut cargo: Cargo,
+    mut page: Cargo,
     keys: &mut Keys<'_, '_>,
 ) -> Result<(), Failure> {
     let mut loans = Vec::new();
-    for cell in std::mem::take(&mut cargo.cells) {
-        let comes_again = cell.id.kind == CellKind::Deadline && cargo.next.is_some();
+    for cell in std::mem::take(&mut page.cells) {
+        let comes_again = cell.id.kind == CellKind::Deadline && page.next.is_some();
         if comes_again || !read_note::<Loan>(&note_name(name, &cell.id), keys)?.is_empty() {
             continue;
         }
         let original = cell.state.live.dots().copied().collect();
         loans.push(Loan { source, name: name.into(), cell: cell.id.clone(), original, copy: Context::new() });
         if !crdt::reading::is_present(&keys.stored_cell(name, &cell.id)?.live) {
-            cargo.cells.push(cell);
+            page.cells.push(cell);
         }
     }
-    let dots = keys.import(name, &cargo)?;
+    let dots = keys.import(name, &page)?;
     for mut loan in loans {
         loan.copy = keys.stored_cell(name, &loan.cell)?.live.dots().filter(|dot| dots.contains(dot)).copied().collect();
         write_note(&note_name(name, &loan.cell), &loan, keys)?;
@@ -65,10 +65,10 @@ pub(super) fn borrow(
 pub(super) fn import_instead(
     source: PartitionId,
     name: &[u8],
-    mut cargo: Cargo,
+    mut page: Cargo,
     keys: &mut Keys<'_, '_>,
 ) -> Result<Context, Failure> {
-    for cell in &mut cargo.cells {
+    for cell in &mut page.cells {
         let live = keys.stored_cell(name, &cell.id)?.live;
         for loan in read_note::<Loan>(&note_name(name, &cell.id), keys)? {
             if loan.source == source && !loan.copy.is_empty() && !live.dots().any(|dot| loan.copy.contains(dot)) {
@@ -76,8 +76,8 @@ pub(super) fn import_instead(
             }
         }
     }
-    let dots = keys.import(name, &cargo)?;
-    for (cell, _) in cargo.removals() {
+    let dots = keys.import(name, &page)?;
+    for (cell, _) in page.removals() {
         end(name, &cell, keys)?;
     }
     Ok(dots)

@@ -243,7 +243,7 @@ impl<'n, T: Transport> Mover<'n, T> {
         pieces: Vec<Piece>,
     ) -> Result<Option<Receipt>, Failed> {
         let removals: Removals = pieces.iter().map(|piece| piece.removal.clone()).collect();
-        let bytes: usize = pieces.iter().map(|piece| piece.removal.name.0.len() + piece.cargo.size_bytes()).sum();
+        let bytes: usize = pieces.iter().map(|piece| piece.removal.name.0.len() + piece.page.size_bytes()).sum();
         let id = uuid::Uuid::new_v4().as_u64_pair().1;
         if !self.call::<bool>(target, TransferCall::Deliver { id, source, stamp, pieces }).await? {
             return Ok(None);
@@ -321,7 +321,7 @@ struct Rest {
 
 impl Rest {
     fn after(pieces: &[Piece]) -> Self {
-        let after = pieces.last().and_then(|last| last.cargo.next.clone());
+        let after = pieces.last().and_then(|last| last.page.next.clone());
         let is_partial = pieces.last().is_some_and(|last| last.removal.is_partial);
         Self { finished_keys: pieces.len() - usize::from(is_partial), after }
     }

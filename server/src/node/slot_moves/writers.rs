@@ -68,11 +68,11 @@ impl Node {
     }
 
     /// Labels those values of a key that is leaving `source` which are in a conflict, or would get a wrong writer.
-    pub(crate) fn label_writers(&self, name: &[u8], source: PartitionId, cargo: &mut Cargo, has_type_conflict: bool) {
+    pub(crate) fn label_writers(&self, name: &[u8], source: PartitionId, page: &mut Cargo, has_type_conflict: bool) {
         let before = self.writers_in(name, source);
         let after = self.writers_of(name);
         let is_alone = before.view.members.nodes.len() == 1;
-        for cell in cargo.cells.iter_mut().filter(|cell| cell.id.kind != CellKind::Deadline) {
+        for cell in page.cells.iter_mut().filter(|cell| cell.id.kind != CellKind::Deadline) {
             let live = &mut cell.state.live;
             let values: Vec<Dot> =
                 live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()).map(|(dot, _)| *dot).collect();

@@ -4,7 +4,7 @@ use super::{Mutant, NODES, THREE};
 
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
-        name: "a packed delta does not wait for its needs",
+        name: "a packed delta does not wait for its dependencies",
         file: "replica/src/core/receive/bundles.rs",
         guard: "match dependencies {",
         replacement: "match dependencies { _ if true => true,",

@@ -46,7 +46,7 @@ impl Keys<'_, '_> {
             let name = record::key_in(&path)?;
             if !feed::is_hidden(name)
                 && test(name)
-                && self.is_exported(&partition.open_record(path.clone(), &stored)?)?
+                && self.has_exportable_entries(&partition.open_record(path.clone(), &stored)?)?
             {
                 names.push(name.into());
             }
@@ -64,13 +64,13 @@ impl Keys<'_, '_> {
         self.partitions.current().open(self.txn, &key)
     }
 
-    fn is_exported(&self, open: &OpenKey) -> Result<bool, StoreError> {
+    fn has_exportable_entries(&self, open: &OpenKey) -> Result<bool, StoreError> {
         Ok(open.was_present || !self.partitions.current().export(self.txn, open, None, 0)?.cells.is_empty())
     }
 
     /// Returns whether a key has anything to export.
     pub fn is_exportable(&self, key: &[u8]) -> Result<bool, StoreError> {
-        Ok(self.is_exported(&self.open_stored(key)?)? || !self.retractions_of(key, 0)?.is_empty())
+        Ok(self.has_exportable_entries(&self.open_stored(key)?)? || !self.retractions_of(key, 0)?.is_empty())
     }
 
     /// Returns the entries of a cell.
