@@ -438,3 +438,44 @@ fn sibling_count(cell: &Cell) -> usize {
 fn dots_only_in(cell: &Cell, other: &Cell) -> Vec<Dot> {
     cell.dots().filter(|dot| other.get(dot).is_none()).copied().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use crdt::{Content, Hlc};
+    use uuid::Uuid;
+
+    use crate::Settings;
+    use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
+    use crate::message::KeyState;
+    use crate::model::place::CellId;
+    use crate::partition::Partition;
+    use crate::record::CellState;
+    use crate::store::{MemoryStore, Table, Txn};
+    use crate::vector_clock::Context;
+
+    fn actor(node: u128) -> Actor {
+        Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(1) }
+    }
+
+    #[test]
+    fn repair_notes_as_removed_exactly_the_dots_that_the_other_replica_has_replaced() {
+        let store = MemoryStore::new();
+        let id = PartitionId::of_slot(0);
+        let mut partition = Partition::load(id, actor(1), Settings::default().limits(), &store).unwrap();
+        let table = RefCell::new(Table::new([id]));
+        let mut txn = Txn::new(&store, &table);
+        let [replaced, current] = [1, 2].map(|counter| Dot::new(actor(2), counter));
+        let entry = Entry { at: Hlc(1), content: Content::Value { bytes: b"v".to_vec(), seen: Vec::new() } };
+        let mut live = Cell::new();
+        live.insert(current, entry);
+        let cells = vec![(CellId::value(), CellState { live, ..CellState::default() })];
+        let theirs = KeyState { key: "k".into(), residual: Context::new(), cells, whole: true, events: Vec::new() };
+
+        partition.repair(&mut txn, &theirs, &[replaced, current].into_iter().collect()).unwrap();
+
+        let open = partition.open(&txn, b"k").unwrap();
+        assert_eq!(open.record.residual.dots().collect::<Vec<_>>(), [replaced]);
+    }
+}

@@ -153,14 +153,14 @@ const MUTANTS: &[Mutant] = &[
         file: "replica/src/partition/causal_order/merge.rs",
         guard: "let mut removed = self.meta.clock.lacking(clock).minus(&live);",
         replacement: "let mut removed = Context::new();\n        drop(live);",
-        args: NODES,
+        args: LIBRARY,
     },
     Mutant {
         name: "a reader takes for removed what it has joined",
         file: "replica/src/partition/causal_order/merge.rs",
         guard: "self.meta.clock.lacking(clock).minus(&live)",
         replacement: "{\n            drop(live);\n            self.meta.clock.lacking(clock)\n        }",
-        args: FIVE,
+        args: LIBRARY,
     },
     Mutant {
         name: "a session is answered with less than it has seen",
