@@ -22,6 +22,9 @@ mod message;
 mod metadata;
 mod problem;
 mod rebase;
+mod rejected;
+#[cfg(any(unix, windows))]
+mod review;
 mod subscription;
 mod typed;
 
@@ -33,5 +36,8 @@ pub use document::Hub;
 pub use merged::{Author, Horizon, Part};
 pub use message::{Lives, MAX_PRESENCE_BYTES, SUBPROTOCOL, Secret};
 pub use problem::{Problem, ProblemKind};
+pub use rejected::{RejectedChange, RejectedEdit, RejectionCause};
+#[cfg(any(unix, windows))]
+pub use review::{Review, Target};
 pub use subscription::{Opening, Request, Subscription, Task};
 pub use typed::{Typed, Untyped};

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::Value;
 
 pub use crate::durable::mirror::Mirror;
-use crate::hub::{Content, Device, DeviceError, Peer, Secret, Status};
+use crate::hub::{Content, Device, DeviceError, Peer, RejectedEdit, Secret, Status};
 use crate::{ChangeEvent, DotStore as _, Json, Loaded, OpenError, Storage};
 
 /// A source of unpredictable secrets.
@@ -66,6 +66,8 @@ macro_rules! any_device {
 
             fn peers(&self) -> Vec<(u64, &Peer)>;
 
+            fn rejected_ids(&self) -> Vec<String>;
+
             /// Returns whether the copy holds a document.
             fn is_there(&self) -> bool;
         }
@@ -77,6 +79,10 @@ macro_rules! any_device {
 
             fn peers(&self) -> Vec<(u64, &Peer)> {
                 Self::peers(self).collect()
+            }
+
+            fn rejected_ids(&self) -> Vec<String> {
+                Self::rejected_ids(self).map(str::to_owned).collect()
             }
 
             fn is_there(&self) -> bool {
@@ -92,6 +98,7 @@ any_device! {
     status(&Self)() -> Status;
     unsent(&Self)() -> u64;
     has_edits(&Self)() -> bool;
+    is_off_limits(&Self)() -> bool;
     to_json(&Self)() -> Value;
     subscribe(&mut Self)() -> Receiver<ChangeEvent>;
     connect(&mut Self)(key: &[u8]) -> ();
@@ -102,4 +109,7 @@ any_device! {
     store(&mut Self)() -> Result<(), DeviceError>;
     reset(&mut Self)() -> Result<(), DeviceError>;
     delete(&mut Self)() -> Result<(), DeviceError>;
+    rejected(&Self)() -> Vec<RejectedEdit>;
+    dismiss_rejected(&mut Self)(id: &str) -> Result<bool, DeviceError>;
+    reject_unsent(&mut Self)(reason: &str) -> Result<bool, DeviceError>;
 }

@@ -1,9 +1,13 @@
 //! [`Content`], the kinds of document.
 
 use causal::{ActorId, CausalContext};
+use serde_json::Value;
 
 use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
+use crate::hub::rejected::RejectedChange;
 use crate::kernel::rebase::Rebase;
+use crate::kernel::repair::{Address, Link};
+use crate::types::json::withdrawal::Withdrawal;
 use crate::{Counter, DotStore, Edit, Error, Json, OpenError, State, StoreBytes};
 
 /// The contents of a document: [`Json`], or a type of the app as [`Typed`](super::Typed).
@@ -23,7 +27,7 @@ pub trait Content: Synced {
     ) -> Result<R, E>;
 
     /// Returns the value as a node shows it.
-    fn to_json(&self) -> serde_json::Value;
+    fn to_json(&self) -> Value;
 
     /// Records what a node needs to know of contents that were written without one.
     #[doc(hidden)]
@@ -59,6 +63,31 @@ pub(super) trait Synced: StoreBytes<Actor = ActorId> {
     /// Returns a delta for `theirs` with all that gets a new name.
     fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self;
 
+    /// Returns the document if it is JSON.
+    #[cfg(any(unix, windows))]
+    fn as_json(&self) -> Option<&Json> {
+        None
+    }
+
+    /// Plans how to take back the unsent edits at some places. Returns `None` if the document has no addresses.
+    fn withdrawal(_ours: &State<Self>, _theirs: &State<Self>, _places: &[Address<ActorId>]) -> Option<Withdrawal> {
+        None
+    }
+
+    /// Describes each unsent edit, unless the document has no addresses.
+    fn describe_unsent(_ours: &State<Self>, _theirs: &State<Self>) -> Option<Vec<RejectedChange>> {
+        None
+    }
+
+    /// Makes a correction that [`Self::withdrawal`] has planned.
+    fn correct(
+        _root: &mut Edit<'_, Self>,
+        _place: &[Link<ActorId>],
+        _value: Option<&Value>,
+    ) -> Result<(), Error<ActorId>> {
+        Ok(())
+    }
+
     /// Returns the name of another type that the document holds, unless an actor that is not the device's has written this one.
     fn other_type(&self, _is_own: &dyn Fn(&ActorId) -> bool) -> Option<String> {
         None
@@ -85,7 +114,7 @@ impl Content for Json {
         change(place)
     }
 
-    fn to_json(&self) -> serde_json::Value {
+    fn to_json(&self) -> Value {
         self.to_value()
     }
 
@@ -107,5 +136,26 @@ impl Synced for Json {
 
     fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self {
         self.rebased(theirs, rebase)
+    }
+
+    #[cfg(any(unix, windows))]
+    fn as_json(&self) -> Option<&Json> {
+        Some(self)
+    }
+
+    fn withdrawal(ours: &State<Self>, theirs: &State<Self>, places: &[Address<ActorId>]) -> Option<Withdrawal> {
+        Some(Withdrawal::of_places(ours, theirs, places))
+    }
+
+    fn describe_unsent(ours: &State<Self>, theirs: &State<Self>) -> Option<Vec<RejectedChange>> {
+        Some(Withdrawal::describe_all(ours, theirs))
+    }
+
+    fn correct(
+        root: &mut Edit<'_, Self>,
+        place: &[Link<ActorId>],
+        value: Option<&Value>,
+    ) -> Result<(), Error<ActorId>> {
+        root.correct(place, value)
     }
 }

@@ -1,10 +1,11 @@
 //! [`Device`], an app's replica of one document.
 
 pub(super) mod adoption;
+mod backoff;
 mod holders;
 mod initial;
 mod link;
-mod refusals;
+mod rejections;
 
 use std::ops::Deref;
 use std::sync::mpsc::Receiver;
@@ -17,8 +18,8 @@ use serde_json::Value;
 use crate::durable::migration::upkeep::BASIS_LIFETIME_MS;
 use crate::durable::mirror::Mirror;
 use crate::hub::content::Content;
+use crate::hub::device::backoff::Backoff;
 use crate::hub::device::link::Link;
-use crate::hub::device::refusals::Refusals;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
@@ -113,7 +114,7 @@ pub struct Device<T, C: Content = Json> {
     presence: Vec<u8>,
     /// Whether to upload the sum of the edits, after the edits themselves were too large.
     prefers_patch: bool,
-    refusals: Refusals,
+    backoff: Backoff,
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
     link: Option<Link<C>>,
@@ -182,7 +183,7 @@ impl<T: Storage, C: Content> Device<T, C> {
             drawn,
             presence,
             prefers_patch: false,
-            refusals: Refusals::default(),
+            backoff: Backoff::default(),
             confirmed,
             link: None,
             spare: None,
@@ -219,6 +220,25 @@ impl<T: Storage, C: Content> Device<T, C> {
         }
     }
 
+    /// Runs `work`, which may make an edit of the user.
+    fn as_user<R, E: From<DeviceError>>(
+        &mut self,
+        work: impl FnOnce(&mut Durable<C, T>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        self.link.iter_mut().for_each(Link::note_edit);
+        if !self.metadata.has_only_migrations {
+            return work(self.editable()?);
+        }
+        // This is stored before the edit. Otherwise a crash could leave an edit that counts as a migration, which may be dropped.
+        self.metadata.has_only_migrations = false;
+        self.save_metadata();
+        let before = self.count_own(self.version());
+        let outcome = self.editable().map_err(E::from).and_then(work);
+        self.metadata.has_only_migrations = self.count_own(self.version()) == before;
+        self.save_metadata();
+        outcome
+    }
+
     /// Edits the document and stores the edit, as [`Durable::edit`] does.
     ///
     /// # Errors
@@ -227,7 +247,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         &mut self,
         change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<R, Error<ActorId>>,
     ) -> Result<R, DeviceError> {
-        Ok(self.editable()?.edit(|place| C::edit(place, change))?)
+        self.as_user(|durable| Ok(durable.edit(|place| C::edit(place, change))?))
     }
 
     /// Puts the next edit into a group, as [`Durable::in_group`] does.
@@ -263,7 +283,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         &mut self,
         change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.editable()?.try_edit(|place| C::edit(place, change))
+        self.as_user(|durable| durable.try_edit(|place| C::edit(place, change)))
     }
 
     /// Writes the first values of a new document. That is an edit, so it wins against the [initial values](Self::initialize)
@@ -295,7 +315,15 @@ impl<T: Storage, C: Content> Device<T, C> {
         }
         let is_own = |actor: &ActorId| self.metadata.secrets.contains_key(actor);
         let is_newcomer = self.metadata.lives.is_empty() && self.version().actors().all(is_own);
-        self.editable()?.migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))
+        let had_no_edit = self.unsent() == 0 || self.has_no_unsent_edit();
+        let has_changed = self
+            .editable()?
+            .migrate_as(name, is_newcomer, |old, place| C::edit(place, |value| change(old.value(), value)))?;
+        if has_changed && had_no_edit {
+            self.metadata.has_only_migrations = true;
+            self.save_metadata();
+        }
+        Ok(has_changed)
     }
 
     /// Runs a migration, and again if it has missed an edit, as [`Durable::migrate_or_rerun`] does.
@@ -363,7 +391,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`].
     pub fn undo(&mut self) -> Result<bool, DeviceError> {
-        Ok(self.editable()?.undo()?)
+        self.as_user(|durable| Ok(durable.undo()?))
     }
 
     /// Reverts the latest undo, as [`Durable::redo`] does.
@@ -371,7 +399,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`].
     pub fn redo(&mut self) -> Result<bool, DeviceError> {
-        Ok(self.editable()?.redo()?)
+        self.as_user(|durable| Ok(durable.redo()?))
     }
 
     /// Returns a channel of all later changes, as [`Durable::subscribe`] does.
@@ -379,12 +407,13 @@ impl<T: Storage, C: Content> Device<T, C> {
         self.durable.subscribe()
     }
 
-    /// Discards the local copy with its unsynced edits, and disconnects. The device then gets whatever the key holds.
+    /// Discards the local copy with its unsynced edits, and disconnects. The device then gets whatever the key holds. Refused
+    /// edits stay [listed](Self::rejected).
     ///
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn reset(&mut self) -> Result<(), DeviceError> {
-        self.clear(DeviceMetadata::default())
+        self.clear(self.metadata.cleared())
     }
 
     /// Deletes the document, and disconnects. The copy is empty and refuses edits at once. The deletion counts as one
@@ -400,7 +429,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         if lives.is_empty() && (self.has_edits() || self.durable.has_defaults()) {
             lives.insert(UNSENT_LIFE.to_vec());
         }
-        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, ..DeviceMetadata::default() })
+        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, ..self.metadata.cleared() })
     }
 
     fn clear(&mut self, metadata: DeviceMetadata) -> Result<(), DeviceError> {

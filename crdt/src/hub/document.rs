@@ -16,6 +16,7 @@ use crate::durable::minter;
 use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts};
 use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::review::Review;
 use crate::hub::subscription::Request;
 use crate::hub::typed::Untyped;
 use crate::kernel::stable::Keep;
@@ -345,5 +346,49 @@ impl Hub {
         self.check_kind(request)?;
         self.forget_views();
         if request.is_typed { self.typed.push(request) } else { self.json.push(request) }
+    }
+
+    /// Like [`Self::push`] with the [repair](Self::repair) that follows it, and lists what they have changed. For JSON that costs
+    /// what the upload does. For a typed document it is O(n).
+    ///
+    /// # Errors
+    /// Those of [`Self::push`] and [`Self::repair`], and if the list would be too large.
+    pub fn push_for_review(
+        &mut self,
+        request: &Request<'_>,
+        author: &mut Author,
+        wall_ms: u64,
+    ) -> Result<(Part, Vec<u8>, Review), Problem> {
+        let failed = |why: Error<ActorId>| ProblemKind::Unavailable.because(why.to_string());
+        // This one is due to earlier merges, so its changes are not the device's.
+        let earlier_repair = self.repair(author, wall_ms).map_err(failed)?;
+        let typed_before = request.is_typed.then(|| self.typed.state().view());
+        self.json.review = Some(Review::new());
+        let pushed = self.push(request).and_then(|(part, answer)| {
+            let repair = self.repair(author, wall_ms).map_err(failed)?;
+            Ok((earlier_repair.and(part).and(repair), answer))
+        });
+        let mut review = self.json.review.take().unwrap_or_else(Review::new);
+        let (part, answer) = pushed?;
+        if let Some(before) = typed_before {
+            self.review_typed(before, &mut review);
+        }
+        review.is_refill = request.refills();
+        review.check_size()?;
+        Ok((part, answer, review))
+    }
+
+    /// Lists how the typed document and its siblings differ from an earlier view.
+    fn review_typed(&self, (old, old_siblings): (Value, Vec<Siblings>), review: &mut Review) {
+        let (new, new_siblings) = self.typed.state().view();
+        review.add_differences(&mut Vec::new(), Some(&old), Some(&new), false);
+        for (mut path, values) in new_siblings {
+            let is_known =
+                |value: &Value| old_siblings.iter().any(|(place, old)| *place == path && old.contains(value));
+            let losers: Vec<&Value> = values.iter().skip(1).filter(|value| !is_known(value)).collect();
+            for loser in losers {
+                review.add_differences(&mut path, values.first(), Some(loser), true);
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::durable::minter;
 use crate::hub::content::Synced;
 use crate::hub::message::{Change, Down, Lives, Up, Version};
 use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::review::Review;
 use crate::hub::subscription::Request;
 use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
 use crate::kernel::stable::Keep;
@@ -70,12 +71,14 @@ pub(super) struct Parts<'p> {
 pub(super) struct Merged<C: Synced> {
     replica: Replica<C>,
     history: History<ActorId>,
+    /// While it is there, each merge and repair adds its changes.
+    pub(super) review: Option<Review>,
 }
 
 impl<C: Synced> Default for Merged<C> {
     fn default() -> Self {
         let replica = Replica::new(minter::<C>(ActorId(0), &State::new()));
-        Self { replica, history: History::new(Version::default(), Vec::new()) }
+        Self { replica, history: History::new(Version::default(), Vec::new()), review: None }
     }
 }
 
@@ -167,7 +170,16 @@ impl<C: Synced> Merged<C> {
             return Ok(Part::None);
         }
         self.begin(author, wall_ms)?;
+        // A repair reads the whole document anyway.
+        let unrepaired = self.review.is_some().then(|| self.state().clone());
         let deltas = self.replica.repair(wall_ms)?;
+        if let (Some(review), Some(mut state)) = (&mut self.review, unrepaired) {
+            for delta in &deltas {
+                let before = review.begin(&state, delta);
+                state.take(delta);
+                before.into_iter().for_each(|before| review.end(before, &state));
+            }
+        }
         Ok(deltas.iter().fold(Part::None, |part, delta| part.and(self.record(author, wall_ms, delta))))
     }
 
@@ -199,7 +211,11 @@ impl<C: Synced> Merged<C> {
         if let Advance::Change(change) = &step {
             self.replica.findings.change_ms = Some(change.head().at_ms);
         }
+        let before = self.review.as_mut().and_then(|review| review.begin(self.replica.state(), delta));
         self.replica.take_checked(delta);
+        if let (Some(review), Some(before)) = (&mut self.review, before) {
+            review.end(before, self.replica.state());
+        }
         self.history.record(step);
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use causal::{ActorId, DecodeError, Reader, Reason};
+use causal::{ActorBytes as _, ActorId, DecodeError, Dot, Reader, Reason};
 use sha2::{Digest as _, Sha256};
 
 use crate::bytes::{put_counted, put_varint};
 use crate::hub::problem::{Problem, ProblemKind};
+use crate::kernel::repair::{Address, Link};
 use crate::sync::history;
 
 pub(super) type Change = history::Change<ActorId>;
@@ -19,6 +20,11 @@ pub const MAX_PRESENCE_BYTES: usize = 2_048;
 
 /// The first byte of the message that opens a typed document.
 pub(super) const OPEN_TYPED: u8 = 13;
+/// That of [`Up::Refill`].
+pub(super) const REFILL: u8 = 10;
+
+/// The start of the message of the problem `forbidden`, if the bucket's function has refused an upload. The reason follows.
+const REFUSED: &str = "the backend has refused the edit: ";
 
 /// The names of the creations that a document stems from. There are several if nodes created it concurrently.
 pub type Lives = BTreeSet<Vec<u8>>;
@@ -53,6 +59,66 @@ fn whole<T>(message: T, from: &Reader<'_>) -> Result<T, DecodeError> {
     if from.rest().is_empty() { Ok(message) } else { Err(from.refuse(Reason::NotCanonical)) }
 }
 
+/// The verdict of a bucket's function on an upload.
+#[derive(Clone, Debug)]
+pub(super) struct Refusal {
+    pub(super) reason: String,
+    /// The places whose edits are refused. The empty address stands for all.
+    pub(super) places: Vec<Address<ActorId>>,
+}
+
+impl Refusal {
+    /// Returns the problem that stands for it, until the device has [asked for refusals](Up::WantRefusals).
+    pub(super) fn to_problem(&self) -> Problem {
+        ProblemKind::Forbidden.because(format!("{REFUSED}{}", self.reason))
+    }
+
+    /// Returns the reason, if a problem stands for a refusal.
+    pub(super) fn reason_in(problem: &Problem) -> Option<&str> {
+        if problem.kind == ProblemKind::Forbidden { problem.message.strip_prefix(REFUSED) } else { None }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        put_counted(self.reason.as_bytes(), out);
+        for place in &self.places {
+            put_varint(place.len() as u64, out);
+            for link in place {
+                match link {
+                    Link::Key(key) => {
+                        put_varint(0, out);
+                        put_counted(key.as_bytes(), out);
+                    }
+                    Link::Item(id) => {
+                        put_varint(id.counter, out);
+                        id.actor.write(out);
+                    }
+                }
+            }
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let read_link = |from: &mut Reader<'_>| -> Result<_, DecodeError> {
+            Ok(match from.varint()? {
+                0 => Link::Key(String::from_utf8_lossy(from.counted()?).into()),
+                counter @ ..=causal::MAX_COUNTER => Link::Item(Dot::new(ActorId::read(from)?, counter)),
+                _ => return Err(from.refuse(Reason::NotCanonical)),
+            })
+        };
+        let reason = String::from_utf8_lossy(from.counted()?).into();
+        let mut places = Vec::new();
+        while !from.rest().is_empty() {
+            let len = from.varint()?;
+            // Each level of JSON is at least one level of stores.
+            if len > crate::MAX_DEPTH.into() {
+                return Err(from.refuse(Reason::NotCanonical));
+            }
+            places.push((0..len).map(|_| read_link(from)).collect::<Result<_, _>>()?);
+        }
+        Ok(Self { reason, places })
+    }
+}
+
 /// A message from a device. It waits for the answer to an upload (`Create`, `Changes`, `Patch`, `Refill`) before the next.
 pub(super) enum Up<'m> {
     /// The key, what the device has, and whether the document is typed.
@@ -71,6 +137,8 @@ pub(super) enum Up<'m> {
     /// Like `Patch`, with edits of any actors, which the cluster has lost.
     Refill([Version; 2], &'m [u8]),
     Delete,
+    /// From now on the device takes [`Down::Refused`]. It says so only to a node that has refused an upload.
+    WantRefusals,
 }
 
 impl<'m> Up<'m> {
@@ -91,7 +159,7 @@ impl<'m> Up<'m> {
                 changes.iter().for_each(|change| change.write(&mut out));
             }
             Self::Patch(versions, patch) | Self::Refill(versions, patch) => {
-                out.push(if matches!(self, Self::Patch(..)) { 5 } else { 10 });
+                out.push(if matches!(self, Self::Patch(..)) { 5 } else { REFILL });
                 versions.iter().for_each(|version| version.write(&mut out));
                 out.extend(*patch);
             }
@@ -100,6 +168,7 @@ impl<'m> Up<'m> {
             Self::Presence(state) => out.extend([&[8], *state].concat()),
             Self::Restart => out.push(9),
             Self::Delete => out.push(12),
+            Self::WantRefusals => out.push(14),
         }
         out
     }
@@ -117,8 +186,9 @@ impl<'m> Up<'m> {
             [7] => Self::AskDigest,
             [8] => Self::Presence(rest(from)?),
             [9] => Self::Restart,
-            [10] => Self::Refill([Version::read(from)?, Version::read(from)?], rest(from)?),
+            [REFILL] => Self::Refill([Version::read(from)?, Version::read(from)?], rest(from)?),
             [12] => Self::Delete,
+            [14] => Self::WantRefusals,
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)
@@ -144,6 +214,8 @@ pub(super) enum Down<'m> {
     Presence(u64, &'m [u8], &'m [u8]),
     /// Only for the device's node: no device is recorded as syncing the document.
     Unclaimed,
+    /// The answer to an upload that the bucket's function has refused.
+    Refused(Refusal),
 }
 
 impl<'m> Down<'m> {
@@ -173,6 +245,10 @@ impl<'m> Down<'m> {
             Self::Digest(digest) => out.extend([&[7], *digest].concat()),
             Self::Deleted => out.push(8),
             Self::Unclaimed => out.push(10),
+            Self::Refused(refusal) => {
+                out.push(14);
+                refusal.write(&mut out);
+            }
             Self::Presence(id, user, state) => {
                 out.extend([&[9], &id.to_le_bytes()[..]].concat());
                 put_counted(user, &mut out);
@@ -199,6 +275,7 @@ impl<'m> Down<'m> {
             [8] => Self::Deleted,
             [9] => Self::Presence(u64::from_le_bytes(from.array()?), from.counted()?, rest(from)?),
             [10] => Self::Unclaimed,
+            [14] => Self::Refused(Refusal::read(from)?),
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)

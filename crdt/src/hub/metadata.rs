@@ -1,10 +1,17 @@
 //! The facts that a device stores beside its replica.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use causal::{ActorId, DecodeError, Reader};
+use causal::{ActorId, DecodeError, Reader, Reason};
+use serde_json::{Value, json};
 
 use crate::hub::message::{Lives, Secret, actor_of, read_lives, write_lives};
+use crate::hub::rejected::RejectedEdit;
+
+/// It follows the last secret if there is more to store. That is JSON, padded with spaces to the length of some secrets. So an
+/// earlier release takes both for secrets that it does not need.
+const EXTENSION: Secret = *b"extension:\0\0\0\0\0\0";
 
 #[derive(Clone, Default)]
 pub(super) struct DeviceMetadata {
@@ -15,6 +22,26 @@ pub(super) struct DeviceMetadata {
     pub(super) secrets: BTreeMap<ActorId, Secret>,
     /// The number of its own changes that a node had confirmed when this was stored.
     pub(super) confirmed: u64,
+    /// Whether its unsent changes are migrations, defaults and repairs, and none is an edit.
+    pub(super) has_only_migrations: bool,
+    /// How often it has taken back refused edits. That brings removed values back, so a copy with a lower count cannot just merge.
+    pub(super) withdrawals: u64,
+    pub(super) refused: Arc<RefusedEdits>,
+}
+
+/// The refused edits that the app has not dismissed.
+#[derive(Default)]
+pub(super) struct RefusedEdits {
+    pub(super) all: Vec<RejectedEdit>,
+    /// Their JSON. The metadata is encoded after each message, and they may be large.
+    json: String,
+}
+
+impl RefusedEdits {
+    pub(super) fn of(all: Vec<RejectedEdit>) -> Arc<Self> {
+        let json = all.iter().map(RejectedEdit::to_json).collect::<Value>().to_string();
+        Arc::new(Self { all, json })
+    }
 }
 
 impl DeviceMetadata {
@@ -22,10 +49,27 @@ impl DeviceMetadata {
         self.secrets.extend(secrets.into_iter().map(|secret| (actor_of(&secret), secret)));
     }
 
+    pub(super) fn add_refused(&mut self, edit: RejectedEdit) {
+        self.refused = RefusedEdits::of([self.refused.all.clone(), vec![edit]].concat());
+    }
+
+    /// Returns the metadata of an empty copy. The refused edits outlast the copy in which they were made.
+    pub(super) fn cleared(&self) -> Self {
+        Self { withdrawals: self.withdrawals, refused: Arc::clone(&self.refused), ..Self::default() }
+    }
+
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = vec![if self.is_deleting { 2 } else { self.is_deleted.into() }];
         write_lives(&self.lives, &mut out);
         out.extend(self.secrets.values().flatten());
+        if self.has_only_migrations || self.withdrawals > 0 || !self.refused.all.is_empty() {
+            let counts = json!([self.has_only_migrations, self.withdrawals]);
+            let refused = if self.refused.all.is_empty() { "[]" } else { &self.refused.json };
+            let mut json = format!("[{counts},{refused}]").into_bytes();
+            json.resize(json.len().next_multiple_of(EXTENSION.len()), b' ');
+            out.extend(EXTENSION);
+            out.extend(json);
+        }
         // It is shorter than a secret, so an earlier release ignores it.
         out.extend(Some(self.confirmed).filter(|count| *count > 0).into_iter().flat_map(u64::to_le_bytes));
         out
@@ -35,11 +79,24 @@ impl DeviceMetadata {
         let Some((state, rest)) = bytes.split_first() else { return Ok(Self::default()) };
         let from = &mut Reader::new(rest);
         let lives = read_lives(from)?;
-        let (secrets, rest) = from.rest().as_chunks();
+        let (chunks, rest) = from.rest().as_chunks();
         let confirmed = rest.try_into().map_or(0, u64::from_le_bytes);
         let mut metadata =
             Self { is_deleted: *state == 1, is_deleting: *state == 2, lives, confirmed, ..Self::default() };
-        metadata.add_secrets(secrets.iter().copied());
+        let mut parts = chunks.splitn(2, |chunk| *chunk == EXTENSION);
+        metadata.add_secrets(parts.next().unwrap_or_default().iter().copied());
+        if let Some(json) = parts.next() {
+            metadata.read_extension(json.as_flattened()).ok_or(from.refuse(Reason::NotCanonical))?;
+        }
         Ok(metadata)
+    }
+
+    fn read_extension(&mut self, json: &[u8]) -> Option<()> {
+        let json: Value = serde_json::from_slice(json).ok()?;
+        self.has_only_migrations = json[0][0].as_bool()?;
+        self.withdrawals = json[0][1].as_u64()?;
+        self.refused =
+            RefusedEdits::of(json[1].as_array()?.iter().map(RejectedEdit::from_json).collect::<Option<_>>()?);
+        Some(())
     }
 }

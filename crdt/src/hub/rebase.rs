@@ -20,8 +20,22 @@ use crate::{Delta, State};
 
 type Dots = CausalContext<ActorId>;
 
-/// The new state and version, and what a repair of them needs to know.
-type Rebased<C> = ((State<C>, Version), Findings<ActorId>);
+/// The result of a rebase.
+pub(super) struct Rebased<C: Synced> {
+    pub(super) state: State<C>,
+    pub(super) version: Version,
+    /// What a repair of the state needs to know.
+    pub(super) findings: Findings<ActorId>,
+    /// The new names of the dots that were written again.
+    pub(super) names: Option<Rebase<ActorId>>,
+}
+
+impl<C: Synced> Rebased<C> {
+    /// Returns a state in which nothing was written again.
+    pub(super) fn unchanged(state: State<C>, version: Version) -> Self {
+        Self { state, version, findings: Findings::default(), names: None }
+    }
+}
 
 /// The device's side of a rebase.
 pub(super) struct Ours<'o, C: Synced> {
@@ -31,6 +45,18 @@ pub(super) struct Ours<'o, C: Synced> {
     pub(super) unsent: Vec<&'o Change>,
     /// Values that its edits have replaced, which the history may no longer hold.
     pub(super) replaced: &'o [C],
+    pub(super) exceptions: Exceptions,
+}
+
+/// The edits that a rebase takes back.
+#[derive(Default)]
+pub(super) struct Exceptions {
+    /// The dots that are not written again.
+    pub(super) dropped: Dots,
+    /// Those of them that other devices may write too, such as defaults. They must not count as removed.
+    pub(super) forgotten: Dots,
+    /// The dots of the other state that stay, even if the device has removed them.
+    pub(super) kept: Dots,
 }
 
 /// Returns the dots of an actor from a counter on.
@@ -124,7 +150,9 @@ impl<C: Synced> Ours<'_, C> {
         mut version: Version,
         actor: ActorId,
     ) -> Rebased<C> {
-        let (context, mut findings) = (self.state.context(), Findings { is_due: true, ..Findings::default() });
+        let Exceptions { dropped, forgotten, kept } = &self.exceptions;
+        let context = &self.state.context().minus(forgotten);
+        let mut findings = Findings { is_due: true, ..Findings::default() };
         findings.observe_state(self.state, &theirs);
         // Default values keep their dots, which other devices use too.
         let mut defaults = dots_from(context, &defaults::ACTOR, 1).minus(theirs.context());
@@ -141,7 +169,8 @@ impl<C: Synced> Ours<'_, C> {
             news.union(&dots_from(context, actor, *first));
             removed = removed.minus(&dots_from(context, actor, 1));
         }
-        let mut rebase = Rebase::new(actor, &news, context.minus(&news));
+        let mut rebase = Rebase::new(actor, &news.minus(dropped), context.minus(&news));
+        rebase.kept.get_mut().union(kept);
         let mut note_totals = |earlier: &C| {
             earlier.each_counter(&mut |counter| {
                 for seen in counter.totals().filter(|it| forks.get(&it.run.actor).is_some_and(|at| it.mark.upto < *at))
@@ -165,6 +194,6 @@ impl<C: Synced> Ours<'_, C> {
             version.raise(&actor, change.head());
         }
         findings.rename(&rebase.renaming());
-        ((theirs, version), findings)
+        Rebased { state: theirs, version, findings, names: Some(rebase) }
     }
 }

@@ -83,6 +83,8 @@ pub struct Subscription {
     owes_done: bool,
     /// Whether a pull has asked for a [claim](Self::claim).
     owes_claim: bool,
+    /// Whether the device can act on a refusal. Any other gets the problem `forbidden`.
+    wants_refusals: bool,
     is_typed: bool,
 }
 
@@ -122,6 +124,10 @@ impl Subscription {
                 self.restart();
                 Ok(Task::Pull)
             }
+            Up::WantRefusals => {
+                self.wants_refusals = true;
+                Ok(Task::None)
+            }
             Up::AskDigest => {
                 self.owes_digest = true;
                 Ok(Task::Pull)
@@ -153,7 +159,14 @@ impl Subscription {
         } else {
             State::<Json>::new().digest().to_bytes()
         };
-        *self = Self { lives, actors, digest, is_typed: self.is_typed, ..Self::default() };
+        *self = Self {
+            lives,
+            actors,
+            digest,
+            is_typed: self.is_typed,
+            wants_refusals: self.wants_refusals,
+            ..Self::default()
+        };
     }
 
     /// Returns the request for all that the device lacks. Send it whenever the key may have changed.
@@ -224,7 +237,8 @@ impl Subscription {
                 self.owes_claim = true;
                 return None;
             }
-            Down::Problem(_) | Down::Presence(..) => {}
+            Down::Refused(refusal) if !self.wants_refusals => return Some(Down::Problem(refusal.to_problem())),
+            Down::Problem(_) | Down::Presence(..) | Down::Refused(_) => {}
         }
         Some(message)
     }

@@ -25,7 +25,11 @@ mod stages;
 mod store;
 mod text_form;
 mod undo;
+#[cfg(feature = "hub")]
+pub(crate) mod withdrawal;
 mod words;
+#[cfg(all(feature = "hub", any(unix, windows)))]
+pub(crate) mod writes;
 
 use std::cmp::Reverse;
 

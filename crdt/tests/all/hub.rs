@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod checked;
 mod holders;
 mod initial;
 mod tree;
 mod typed;
 
 use causal::{ActorBytes as _, Minter};
-use crdt::hub::{Author, Content, Device, Hub, Lives, Opening, Part, ProblemKind, Request, Status, Subscription, Task};
+use crdt::hub::{
+    Author, Content, Device, Hub, Lives, Opening, Part, ProblemKind, Request, Review, Status, Subscription, Task,
+};
 use crdt::prelude::*;
 use crdt::{Memory, Replica};
 use serde_json::json;
@@ -21,7 +24,11 @@ pub(crate) struct Node {
     pub(crate) author: Author,
     /// Whether the token of the connected device may only read.
     is_read_only: bool,
+    check: Option<Check>,
 }
+
+/// A bucket's function. It returns the answer that refuses an upload.
+type Check = fn(&Review) -> Option<Vec<u8>>;
 
 impl Node {
     pub(crate) fn store(&mut self, part: Part) {
@@ -45,13 +52,7 @@ impl Node {
                     answers.push(ProblemKind::Forbidden.because("read only").to_message());
                 }
                 Ok(Task::Push(push)) => {
-                    let answer = match self.hub.push(&Request::from_bytes(&push).unwrap()) {
-                        Ok((part, answer)) => {
-                            let repair = self.hub.repair(&mut self.author, 1_800_000_000_000).unwrap();
-                            (self.store(part.and(repair)), answer).1
-                        }
-                        Err(problem) => (self.load(), problem.to_answer()).1,
-                    };
+                    let answer = self.push(&Request::from_bytes(&push).unwrap());
                     answers = subscription.answered(&answer);
                 }
                 Ok(_) => {}
@@ -59,6 +60,27 @@ impl Node {
             },
         }
         [answers, self.pull(subscription)].concat()
+    }
+
+    fn push(&mut self, request: &Request<'_>) -> Vec<u8> {
+        let now_ms = 1_800_000_000_000;
+        let outcome = match self.check {
+            None => self
+                .hub
+                .push(request)
+                .map(|(part, answer)| (part.and(self.hub.repair(&mut self.author, now_ms).unwrap()), answer)),
+            Some(check) => match self.hub.push_for_review(request, &mut self.author, now_ms) {
+                Ok((part, answer, review)) => match (!review.is_empty()).then(|| check(&review)).flatten() {
+                    Some(refusal) => return (self.load(), refusal).1,
+                    None => Ok((part, answer)),
+                },
+                Err(problem) => Err(problem),
+            },
+        };
+        match outcome {
+            Ok((part, answer)) => (self.store(part), answer).1,
+            Err(problem) => (self.load(), problem.to_answer()).1,
+        }
     }
 
     fn pull(&self, subscription: &mut Subscription) -> Vec<Vec<u8>> {

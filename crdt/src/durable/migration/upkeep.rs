@@ -161,6 +161,17 @@ where
         }
     }
 
+    /// Returns whether this replica has runs that a node lacks, and the node has another run of each of their migrations.
+    #[cfg(feature = "hub")]
+    pub(crate) fn has_only_repeated_runs(&self, stored: &Version<A>) -> bool {
+        let context = self.state().context();
+        let at_node = super::records::changes_of(stored);
+        let mut unsent: Vec<Numbers> =
+            Migration::ids(context).into_iter().map(|id| Table::Runs(id).read(context)).collect();
+        unsent.retain(|runs| !at_node.covers(runs));
+        !unsent.is_empty() && unsent.iter().all(|runs| !runs.intersection(&at_node).is_empty())
+    }
+
     /// Returns the migrations that had run before a basis was taken.
     pub(super) fn migrations_in(&self, basis: &Basis<'_, A>) -> Vec<ActorId> {
         let context = self.state().context();

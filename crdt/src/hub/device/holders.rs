@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use causal::ActorId;
+
 use crate::hub::content::Content;
 use crate::hub::device::{Device, DeviceError, lock};
 use crate::hub::metadata::DeviceMetadata;
-use crate::hub::rebase::Ours;
-use crate::kernel::repair::Findings;
+use crate::hub::rebase::{Exceptions, Ours, Rebased};
 use crate::{Storage, Syncable as _};
 
 impl<T: Storage, C: Content> Device<T, C> {
@@ -71,13 +72,13 @@ impl<T: Storage, C: Content> Device<T, C> {
         let is_reset = dropped.iter().any(|actor| {
             !self.is_initial_actor(actor) || stored.metadata.lives.is_empty() || stored.metadata.is_deleting
         });
-        if is_reset || (!dropped.is_empty() && deferred.is_empty()) {
+        let has_lost_base = !dropped.is_empty() || stored.metadata.withdrawals != self.metadata.withdrawals;
+        if is_reset || (has_lost_base && deferred.is_empty()) {
             self.durable.become_opening(stored.durable);
             (self.confirmed, self.metadata) = (stored.confirmed, stored.metadata);
             return Ok(deferred.is_empty());
         }
-        if dropped.is_empty() && deferred.iter().all(|(change, _)| theirs.of(&change.actor).count <= change.after.count)
-        {
+        if !has_lost_base && deferred.iter().all(|(change, _)| theirs.of(&change.actor).count <= change.after.count) {
             self.durable.merge_opening(stored.durable);
             self.merge_metadata(stored.metadata);
             return Ok(true);
@@ -89,12 +90,20 @@ impl<T: Storage, C: Content> Device<T, C> {
         let mut forks = BTreeMap::from([(*self.durable.actor(), deferral.last_dot + 1)]);
         forks.extend(dropped.into_iter().map(|actor| (actor, 1)));
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
-        let ours = Ours { state, history, unsent: Vec::new(), replaced };
-        let ((rebased, rebased_version), findings) =
-            ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
+        let mut exceptions = Exceptions::default();
+        if stored.metadata.withdrawals != self.metadata.withdrawals {
+            // The other holder has taken back refused removals, so only those of the deferred edits count.
+            exceptions.kept = stored.durable.state().dots();
+            for (_, delta) in &deferred {
+                exceptions.kept = exceptions.kept.minus(delta.context());
+            }
+        }
+        let ours = Ours { state, history, unsent: Vec::new(), replaced, exceptions };
+        let rebased = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
         self.durable.take_log(stored.durable);
-        self.replace(rebased, rebased_version, actor, stored.metadata, false)?;
-        *self.durable.findings() = findings;
+        let metadata = DeviceMetadata { has_only_migrations: false, ..stored.metadata };
+        self.replace(rebased.state, rebased.version, actor, metadata, false)?;
+        *self.durable.findings() = rebased.findings;
         Ok(true)
     }
 
@@ -115,40 +124,63 @@ impl<T: Storage, C: Content> Device<T, C> {
         }
         let (actor, fork_actor) = (self.durable.new_actor()?, other.durable.new_actor()?);
         other.metadata.add_secrets(lock(&other.drawn).drain(..));
-        let (mut state, mut version) = (self.durable.state().clone(), self.version().clone());
-        let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
-        let own = history.recent.iter().filter(|change| other.metadata.secrets.contains_key(&change.actor));
-        let unsent = own.clone().skip(own.count().saturating_sub(other.unsent() as usize));
-        let unsent =
-            unsent.filter(|change| !known.iter().any(|it| it.actor == change.actor && it.head() == change.head()));
-        let replaced = &[C::clone(base.durable.state())];
-        let apart = Ours { state: other.durable.state(), history, unsent: unsent.collect(), replaced };
-        let forks = apart.forks(&state, &version);
-        let ((merged, merged_version), findings) = if forks.is_empty() {
-            let mut findings = Findings::default();
-            findings.observe_state(apart.state, &state);
-            findings.observe_state(&state, apart.state);
-            state.take(&apart.state.to_delta());
-            version.join(&history.version);
-            ((state, version), findings)
+        let is_other_ahead = other.metadata.withdrawals > self.metadata.withdrawals;
+        let merged = if is_other_ahead {
+            other.merged_with(self, base, fork_actor)
         } else {
-            apart.onto_from(&forks, state, version, fork_actor)
+            self.merged_with(&other, base, fork_actor)
         };
         let mut metadata = self.metadata.clone();
+        metadata.has_only_migrations &= other.metadata.has_only_migrations;
+        if is_other_ahead {
+            metadata.withdrawals = other.metadata.withdrawals;
+            metadata.refused = other.metadata.refused;
+        }
         metadata.secrets.extend(&other.metadata.secrets);
         if metadata.lives.is_empty() {
             metadata.lives.clone_from(&other.metadata.lives);
         }
         self.link = None;
-        self.replace(merged, merged_version, actor, metadata, false)?;
-        *self.durable.findings() = findings;
+        self.replace(merged.state, merged.version, actor, metadata, false)?;
+        *self.durable.findings() = merged.findings;
         Ok(())
+    }
+
+    /// Returns this copy with the edits that another has made since `base`. They get `fork_actor` if they cannot merge as they are.
+    fn merged_with(&self, other: &Self, base: &Self, fork_actor: ActorId) -> Rebased<C> {
+        let (state, version) = (self.durable.state().clone(), self.version().clone());
+        let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
+        let own = history.recent.iter().filter(|change| other.metadata.secrets.contains_key(&change.actor));
+        let unsent = own.clone().skip(own.count().saturating_sub(other.unsent() as usize));
+        let unsent =
+            unsent.filter(|change| !known.iter().any(|it| it.actor == change.actor && it.head() == change.head()));
+        let base_state = base.durable.state();
+        let replaced = &[C::clone(base_state)];
+        let exceptions = Exceptions::default();
+        let mut apart = Ours { state: other.durable.state(), history, unsent: unsent.collect(), replaced, exceptions };
+        let mut forks = apart.forks(&state, &version);
+        if self.metadata.withdrawals != other.metadata.withdrawals {
+            // This copy has taken back refused edits, and has written the others again. Only later ones count.
+            let authors = other.metadata.secrets.keys();
+            forks = authors.map(|actor| (*actor, base_state.context().max(actor) + 1)).collect();
+            apart.exceptions.kept = state.dots().minus(&base_state.dots().minus(&apart.state.dots()));
+        }
+        if !forks.is_empty() {
+            return apart.onto_from(&forks, state, version, fork_actor);
+        }
+        let mut merged = Rebased::unchanged(state, version);
+        merged.findings.observe_state(apart.state, &merged.state);
+        merged.findings.observe_state(&merged.state, apart.state);
+        merged.state.take(&apart.state.to_delta());
+        merged.version.join(&history.version);
+        merged
     }
 
     /// Takes another holder's metadata, which may lack the secret of this one's actor.
     fn merge_metadata(&mut self, mut metadata: DeviceMetadata) {
         let own = self.metadata.secrets.iter().filter(|(actor, _)| self.version().of(actor).count > 0);
         metadata.secrets.extend(own.chain(self.metadata.secrets.get_key_value(self.durable.actor())));
+        metadata.has_only_migrations &= self.metadata.has_only_migrations || self.durable.deferred_edits().is_empty();
         (self.confirmed, self.metadata) = (self.confirmed.max(metadata.confirmed), metadata);
         self.durable.set_note(self.metadata.to_bytes());
     }

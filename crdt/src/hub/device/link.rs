@@ -1,10 +1,11 @@
 //! A device's end of a subscription.
 //!
 //! This file has the state of a connection. `upload` sends the device's edits, `receive` takes the node's messages, and
-//! `rebase` recovers when the node cannot accept the edits as they are.
+//! `rebase` recovers when the node cannot accept the edits as they are. `refusal` takes back those that the backend does not want.
 
 mod rebase;
 mod receive;
+mod refusal;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use causal::ActorId;
 
 use crate::hub::content::{Content, Synced};
+use crate::hub::device::link::refusal::Refusals;
 use crate::hub::device::{Device, Peer, Status};
 use crate::hub::message::{Up, Version};
-use crate::hub::problem::Problem;
+use crate::hub::problem::{Problem, ProblemKind};
 use crate::{Digest, Storage};
 
 /// The state of a connection.
@@ -29,8 +31,8 @@ pub(super) struct Link<C: Synced> {
     expected: Version,
     /// The device's initial values, if it had nothing else and has never synced. Those that 0.3.0 has stored have no other mark.
     initial: Option<Version>,
-    /// Whether the node has refused the initial change, because the token may not write.
-    has_refused_initial: bool,
+    /// Whether the node has refused changes that are no edits, because the user may not write them.
+    is_read_only: bool,
     /// The actors whose secrets were sent on this connection.
     proved: BTreeSet<ActorId>,
     /// Whether an upload, or the request for a digest, awaits its answer.
@@ -38,6 +40,7 @@ pub(super) struct Link<C: Synced> {
     /// The node's digest, until the next upload.
     digest: Option<Digest<C>>,
     rebase: Rebasing,
+    refusals: Refusals,
     /// The failure that stops uploads, until a rebase or the next connection.
     problem: Option<Problem>,
     pub(super) peers: BTreeMap<u64, Peer>,
@@ -73,6 +76,14 @@ impl<T: Storage, C: Content> Device<T, C> {
         if has_received_all && self.unconfirmed(stored, link).is_empty() { Status::Synced } else { Status::Syncing }
     }
 
+    /// Returns whether the token does not allow reading the document, and the copy has no unsent edit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_off_limits(&self) -> bool {
+        let Some(Link { stored: None, problem: Some(problem), .. }) = &self.link else { return false };
+        problem.kind == ProblemKind::Forbidden && (self.unsent() == 0 || self.has_no_unsent_edit())
+    }
+
     /// Returns whether the device has the secret of an actor.
     fn is_own(&self, actor: &ActorId) -> bool {
         self.metadata.secrets.contains_key(actor)
@@ -80,7 +91,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Returns the heads that the device must upload: its own that are ahead of the node, and all if the node has lost any.
     fn unconfirmed(&self, stored: &Version, link: &Link<C>) -> Version {
-        if self.withholds_initial(link) {
+        if self.withholds_changes(link) {
             return Version::default();
         }
         // The changes of others came from a node, so the cluster once had them.
@@ -88,9 +99,14 @@ impl<T: Storage, C: Content> Device<T, C> {
         self.version().beyond(stored).only(|actor| has_lost || self.is_own(actor))
     }
 
-    /// Returns whether the device is a reader with defaults. It has no edit to upload, so it counts as synced.
-    fn withholds_initial(&self, link: &Link<C>) -> bool {
-        link.has_refused_initial && self.has_only_initial_change()
+    /// Returns whether the device is a reader with defaults or migrations. It has no edit to upload, so it counts as synced.
+    fn withholds_changes(&self, link: &Link<C>) -> bool {
+        link.is_read_only && self.has_no_unsent_edit()
+    }
+
+    /// Returns whether all that the device could upload was made by the app at its start, and not by the user.
+    pub(super) fn has_no_unsent_edit(&self) -> bool {
+        self.metadata.has_only_migrations || self.has_only_initial_change()
     }
 
     /// Starts a subscription to the key. No message of an earlier one may be received after this.

@@ -76,6 +76,11 @@ impl<'r> Request<'r> {
         self.body == Up::Delete.to_bytes()
     }
 
+    #[cfg(any(unix, windows))]
+    pub(in crate::hub) fn refills(&self) -> bool {
+        self.body.first() == Some(&crate::hub::message::REFILL)
+    }
+
     /// Returns whether it is a push that only records that a device syncs the document.
     #[must_use]
     pub fn claims(&self) -> bool {
@@ -86,6 +91,17 @@ impl<'r> Request<'r> {
     #[must_use]
     pub fn unclaimed(&self) -> Vec<u8> {
         if self.is_of_old_node { Vec::new() } else { Down::answer(&[Down::Unclaimed]) }
+    }
+
+    /// Returns the answer to a push that has stored none of its edits. The device takes these lives, and uploads the edits again.
+    #[must_use]
+    pub fn repeat_with(lives: &Lives, limit_bytes: u64) -> Vec<u8> {
+        Down::answer(&[Down::Opened(limit_bytes, lives.clone()), Down::Done(Version::default())])
+    }
+
+    /// Removes a life, and returns whether the request had it.
+    pub fn remove_life(&mut self, life: &[u8]) -> bool {
+        self.lives.remove(life)
     }
 
     /// Returns the answer that says that the device's document was deleted.

@@ -25,6 +25,11 @@ pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     one == other && one.as_f64().map(f64::to_bits) == other.as_f64().map(f64::to_bits)
 }
 
+/// Returns whether a string is nine bytes in Base64, like the names of the Yjs binding's logs and updates.
+fn is_random_name(name: &str) -> bool {
+    name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/'))
+}
+
 impl<A: Actor> Json<A> {
     pub(super) fn equals(&self, value: &Value) -> bool {
         if let Some(flat) = self.fields.shown_flat() {
@@ -53,6 +58,15 @@ impl<A: Actor> Json<A> {
     fn is_other_record(&self, value: &Value) -> bool {
         let differs = |name: &&str| self.key(name).zip(value.get(name)).is_some_and(|(old, new)| !old.equals(new));
         align::ID_NAMES.iter().filter(|name| **name != "key").any(differs)
+    }
+
+    /// Returns whether it is a log of the npm package's Yjs binding, and `members` lack one of its updates. A concurrent update
+    /// cannot be read without the earlier ones.
+    fn loses_yjs_updates(&self, members: &Map<String, Value>) -> bool {
+        let has_log_id = members.get("id").and_then(Value::as_str).is_some_and(is_random_name);
+        has_log_id
+            && self.members().all(|(name, _)| name == "id" || is_random_name(name))
+            && self.members().any(|(name, _)| !members.contains_key(name))
     }
 }
 
@@ -168,7 +182,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         let is_done = match (old.kind(), value) {
             _ if self.session.too_deep => return Err(Error::TooDeep),
             (Some(Atom::Object), Value::Object(members)) => {
-                if self.depth > 0 && old.is_other_record(value) {
+                if self.depth > 0 && (old.is_other_record(value) || old.loses_yjs_updates(members)) {
                     self.note_guess(old)?;
                 }
                 self.assign_members(old, members, arrivals).map(|()| true)?

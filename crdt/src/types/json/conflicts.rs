@@ -306,7 +306,7 @@ impl<A: Actor> Json<A> {
     }
 
     /// Returns the value in which these edits win against their siblings.
-    fn value_with(&self, edits: &CausalContext<A>) -> Value {
+    pub(super) fn value_with(&self, edits: &CausalContext<A>) -> Value {
         if self.fields.atoms.iter().any(|(dot, _)| edits.contains(dot)) && self.has_rivals() {
             self.restricted_to(edits).to_value()
         } else if self.is_object() {

@@ -1,16 +1,85 @@
 //! The operations on a [`Json`] that only devices and their nodes need.
 
+use std::collections::BTreeMap;
+
 use causal::{Actor, CausalContext};
 use serde_json::Value;
 
 use crate::kernel::rebase::Rebase;
+use crate::kernel::repair::{Address, Link};
 use crate::types::json::atom::Atom;
 use crate::types::json::body::Body;
 use crate::types::json::store::Fields;
 use crate::types::json::{INITIAL, Json};
-use crate::{Boxed, Counter, Stamped, Text};
+use crate::{Boxed, Counter, PathSegment, Stamped, Text};
+
+/// How a merge has written to a place.
+pub(super) enum Touch {
+    /// It has replaced the value or added to the number. Or it has inserted, removed or moved the element.
+    Value,
+    /// It has only edited the text. These are the characters that it has removed and inserted.
+    #[cfg_attr(not(any(unix, windows)), expect(dead_code, reason = "only a node reads the characters"))]
+    Text { removed: String, inserted: String },
+}
 
 impl<A: Actor> Json<A> {
+    /// Returns the outermost places at which a merge has added or removed anything but notes. O(what it has).
+    pub(super) fn touched_places(effect: [&Self; 2]) -> Vec<(Address<A>, Touch)> {
+        let mut found = Vec::new();
+        Self::find_touched(effect, &mut Vec::new(), &mut found);
+        found
+    }
+
+    fn find_touched(effect: [&Self; 2], address: &mut Address<A>, found: &mut Vec<(Address<A>, Touch)>) {
+        let has_amounts = |it: &Self| it.increments().is_some_and(|all| all.entries() > all.labels().count());
+        if effect.iter().any(|it| it.has_atoms() || has_amounts(it)) {
+            return found.push((address.clone(), Touch::Value));
+        }
+        let [inserted, removed] = effect.map(|it| -> String {
+            let characters = it.fields.text.store().into_iter().flat_map(|text| text.characters().dotted());
+            characters.map(|(_, character)| *character).collect()
+        });
+        if !inserted.is_empty() || !removed.is_empty() {
+            found.push((address.clone(), Touch::Text { removed, inserted }));
+        }
+        // An element's own place is written with its slot or its presence.
+        let mut links = BTreeMap::new();
+        for side in effect {
+            for (link, _, is_absent) in side.places() {
+                *links.entry(link.clone()).or_default() |= matches!(link, Link::Item(_)) && !is_absent;
+            }
+            for id in side.fields.array.store().into_iter().flat_map(|list| list.written_slots().into_keys()) {
+                links.insert(Link::Item(id), true);
+            }
+        }
+        let nothing = Self::default();
+        for (link, is_placed) in links {
+            let inner = effect.map(|it| it.place(&link).map_or(&nothing, |(inner, _)| inner));
+            address.push(link);
+            if is_placed {
+                found.push((address.clone(), Touch::Value));
+            } else {
+                Self::find_touched(inner, address, found);
+            }
+            address.pop();
+        }
+    }
+
+    /// Returns the segment of a place directly inside. An element that does not show has the index at which it would come back.
+    pub(super) fn nearest_segment(&self, link: &Link<A>) -> PathSegment {
+        match link {
+            Link::Key(key) => PathSegment::Name(key.clone()),
+            Link::Item(id) => {
+                let index = self
+                    .fields
+                    .array
+                    .store()
+                    .map(|list| list.index_of_item(id).unwrap_or_else(|| list.former_index(id)));
+                PathSegment::Index(index.unwrap_or(0))
+            }
+        }
+    }
+
     /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one. Elements that are `seen`
     /// need no anchors.
     pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>) -> bool {

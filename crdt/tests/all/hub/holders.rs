@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::hub::{Node, device_as};
 
 /// Storage that several holders share, so each goes on as its actor.
-struct Shared(Memory);
+pub(super) struct Shared(pub(super) Memory);
 
 impl Storage for Shared {
     fn load(&mut self) -> std::io::Result<Option<Loaded>> {
@@ -25,7 +25,7 @@ impl Storage for Shared {
     }
 }
 
-fn copy_of(storage: &Memory) -> Memory {
+pub(super) fn copy_of(storage: &Memory) -> Memory {
     let mut copy = Memory::default();
     copy.replace(&storage.clone().load().unwrap().unwrap().bytes).unwrap();
     copy

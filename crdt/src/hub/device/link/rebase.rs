@@ -2,7 +2,7 @@
 //!
 //! [`Ours::onto`] writes the edits again.
 
-use causal::CausalContext;
+use causal::{ActorId, CausalContext};
 
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::Device;
@@ -10,9 +10,8 @@ use crate::hub::device::link::{Link, Rebasing};
 use crate::hub::message::{Change, Up, Version};
 use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
-use crate::hub::rebase::Ours;
+use crate::hub::rebase::{Exceptions, Ours, Rebased};
 use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED};
-use crate::kernel::repair::Findings;
 use crate::kernel::twins::held;
 use crate::{Delta, Patch, State, Storage, SyncError};
 
@@ -27,10 +26,16 @@ impl<C: Synced> Link<C> {
 }
 
 impl<T: Storage, C: Content> Device<T, C> {
-    /// Returns whether the device has only initial values of its own, and the document began without them.
-    pub(super) fn has_unwanted_initial(&self, theirs: &Version, link: &Link<C>) -> bool {
+    /// Returns whether the device has no edit of its own, and only changes that the document does not need. Those are initial values
+    /// that it began without, and the migrations of a reader that a writer has made too.
+    fn has_unwanted_changes(&self, theirs: &Version, link: &Link<C>) -> bool {
         if theirs.is_empty() {
             return false;
+        }
+        if self.metadata.has_only_migrations {
+            let only_here = self.version().beyond(theirs);
+            let is_all_own = only_here.actors().all(|actor| self.is_own(actor));
+            return link.is_read_only && is_all_own && self.durable.has_only_repeated_runs(theirs);
         }
         if self.has_only_initial_change() {
             // If the node has lost changes of others, this copy must stay to refill it.
@@ -41,13 +46,13 @@ impl<T: Storage, C: Content> Device<T, C> {
         !initial.beyond(theirs).is_empty() && self.count_own(self.version()) == 1
     }
 
-    /// Begins the rebase that drops unwanted initial values, unless their upload is under way.
-    pub(super) fn drop_unwanted_initial(&self, link: &mut Link<C>) {
+    /// Begins the rebase that drops unwanted changes, unless their upload is under way.
+    pub(super) fn drop_unwanted_changes(&self, link: &mut Link<C>) {
         let Some(stored) = &link.stored else { return };
         if link.is_waiting || link.rebase != Rebasing::No {
             return;
         }
-        if self.has_unwanted_initial(stored, link) {
+        if self.has_unwanted_changes(stored, link) {
             link.begin_rebase();
         } else {
             link.initial = None;
@@ -87,22 +92,33 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Takes the node's state, and writes what only this device has on top of it as a new actor.
     pub(super) fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
         let actor = self.durable.new_actor().map_err(SyncError::from)?;
-        let ((rebased, rebased_version), findings) = if self.has_unwanted_initial(&version, link) {
-            // The initial values are dropped, and the device has no other edit to keep.
-            ((theirs, version.clone()), Findings::default())
+        let rebased = if self.has_unwanted_changes(&version, link) {
+            // The device has no edit to keep.
+            Rebased::unchanged(theirs, version.clone())
         } else {
-            let ours = Ours {
-                state: self.durable.state(),
-                history: self.durable.unflushed_history(),
-                unsent: self.unsent_changes(),
-                replaced: &[],
-            };
-            ours.onto(theirs, version.clone(), actor)
+            self.ours(Exceptions::default()).onto(theirs, version.clone(), actor)
         };
-        let metadata = DeviceMetadata { confirmed: 0, ..self.metadata.clone() };
-        self.replace(rebased, rebased_version, actor, metadata, false).map_err(SyncError::from)?;
-        *self.durable.findings() = findings;
-        self.confirmed = self.count_own(&version);
+        self.continue_with(rebased, actor, self.metadata.clone(), &version, link)
+    }
+
+    pub(super) fn ours(&self, exceptions: Exceptions) -> Ours<'_, C> {
+        let (state, history) = (self.durable.state(), self.durable.unflushed_history());
+        Ours { state, history, unsent: self.unsent_changes(), replaced: &[], exceptions }
+    }
+
+    /// Stores the result of a rebase onto the node's `version`, together with the metadata.
+    pub(super) fn continue_with(
+        &mut self,
+        rebased: Rebased<C>,
+        actor: ActorId,
+        metadata: DeviceMetadata,
+        version: &Version,
+        link: &mut Link<C>,
+    ) -> Result<(), Problem> {
+        let metadata = DeviceMetadata { confirmed: 0, ..metadata };
+        self.replace(rebased.state, rebased.version, actor, metadata, false).map_err(SyncError::from)?;
+        *self.durable.findings() = rebased.findings;
+        self.confirmed = self.count_own(version);
 
         // The subscription has started over, so the node will say again what it holds.
         link.stored = None;

@@ -6,7 +6,7 @@ use crate::bytes::defaults;
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::link::{Link, Rebasing};
 use crate::hub::device::{Device, Peer};
-use crate::hub::message::{Change, Down, Lives, Up, Version};
+use crate::hub::message::{Change, Down, Lives, Refusal, Up, Version};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::sync::history::Update;
 use crate::{Delta, Digest, Patch, Storage, SyncError, Syncable as _};
@@ -20,7 +20,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         if let Err(problem) = self.handle(message, &mut link) {
             self.handle_problem(problem, &mut link);
         }
-        self.drop_unwanted_initial(&mut link);
+        self.drop_unwanted_changes(&mut link);
         if let Some(stored) = link.stored.as_ref().filter(|_| had_unsent && !link.is_waiting) {
             self.durable.observe_node(stored);
         }
@@ -30,7 +30,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         if let Some(stored) = &link.stored
             && link.rebase != Rebasing::Waiting
         {
-            let settled = if self.withholds_initial(&link) { self.version() } else { stored };
+            let settled = if self.withholds_changes(&link) { self.version() } else { stored };
             self.confirmed = self.count_own(settled);
         }
         self.check_type(&mut link);
@@ -45,9 +45,9 @@ impl<T: Storage, C: Content> Device<T, C> {
             // These concern the replica that the rebase is about to replace.
             (ProblemKind::ActorReused | ProblemKind::Missing, Rebasing::Waiting) => {}
             (ProblemKind::Missing, Rebasing::No) if self.has_unsent_followers() => link.begin_rebase(),
-            (ProblemKind::Forbidden, _) if link.is_waiting && self.has_only_initial_change() => {
+            (ProblemKind::Forbidden, _) if link.is_waiting && self.has_no_unsent_edit() => {
                 link.is_waiting = false;
-                link.has_refused_initial = true;
+                link.is_read_only = true;
             }
             _ => {
                 link.problem.get_or_insert(problem);
@@ -95,9 +95,15 @@ impl<T: Storage, C: Content> Device<T, C> {
                 link.is_waiting = false;
                 self.confirm(&version, link)?;
             }
+            Down::Refused(refusal) => self.note_refusal(refusal, link)?,
             Down::Problem(problem) => {
+                if let Some(reason) = Refusal::reason_in(&problem)
+                    && !self.has_no_unsent_edit()
+                {
+                    return self.note_first_refusal(reason, link);
+                }
                 if problem.kind == ProblemKind::TooLarge {
-                    self.refusals.note_refusal(&problem);
+                    self.backoff.note_refusal(&problem);
                 }
                 // A patch holds only the sum of the edits, and builds on what the node has.
                 if matches!(problem.kind, ProblemKind::TooLarge | ProblemKind::Missing) {
@@ -190,8 +196,13 @@ impl<T: Storage, C: Content> Device<T, C> {
     fn merge_patch(&mut self, version: Version, patch: Patch<C>, link: &mut Link<C>) -> Result<(), Problem> {
         if link.rebase == Rebasing::Waiting {
             // A patch that is not the whole document answers a request from before the restart.
-            if let Some(theirs) = patch.into_state() {
-                self.rebase(theirs, version, link)?;
+            match link.refusals.pending.take() {
+                Some(refusal) => self.withdraw(refusal, patch, version, link)?,
+                None => {
+                    if let Some(theirs) = patch.into_state() {
+                        self.rebase(theirs, version, link)?;
+                    }
+                }
             }
         } else if self.would_lose_anchors(&patch) {
             link.begin_rebase();

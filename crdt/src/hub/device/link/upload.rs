@@ -9,8 +9,8 @@ use causal::ActorId;
 use crate::bytes::defaults;
 use crate::hub::content::Content;
 use crate::hub::device::Device;
+use crate::hub::device::backoff::{Backoff, Room};
 use crate::hub::device::link::{Link, Rebasing};
-use crate::hub::device::refusals::{Refusals, Room};
 use crate::hub::message::{Secret, Up, Version};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::{Digest, Storage, SyncError, Syncable as _};
@@ -46,7 +46,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         if unconfirmed.is_empty() {
             // Any recovery has succeeded, so the next edit takes the usual way.
             self.prefers_patch = false;
-            self.refusals = Refusals::default();
+            self.backoff = Backoff::default();
             link.digest = None;
             link.rebase = Rebasing::No;
             return Ok(());
@@ -62,13 +62,16 @@ impl<T: Storage, C: Content> Device<T, C> {
             .prefers_patch
             .then(|| Room { json_bytes: self.to_json().to_string().len(), limit_bytes: link.limit_bytes });
         if let Some(room) = room {
-            self.refusals.take_skip(room)?;
+            self.backoff.take_skip(room)?;
         }
         // The proofs go first, because a node accepts changes only from actors whose secrets it has seen.
         self.prove_actors(&unconfirmed, &mut link.proved, &mut link.outbox);
         let message = self.encode_upload(stored, unconfirmed, link.digest.take(), link.limit_bytes)?;
         if let Some(room) = room {
-            self.refusals.note_upload(message.len(), room);
+            self.backoff.note_upload(message.len(), room);
+        }
+        if link.refusals.are_wanted {
+            link.refusals.uploaded.clone_from(self.durable.state().context());
         }
         link.outbox.push(message);
         Ok(())

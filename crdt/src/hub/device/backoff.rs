@@ -19,7 +19,7 @@ pub(super) struct Room {
 }
 
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct Backoff {
     /// The size of the last patch that was sent, and the room then.
     upload: Option<(usize, Room)>,
     problem: Option<Problem>,
@@ -27,7 +27,7 @@ pub(super) struct Refusals {
     skips: usize,
 }
 
-impl Refusals {
+impl Backoff {
     pub(super) fn note_upload(&mut self, bytes: usize, room: Room) {
         self.upload = Some((bytes, room));
         self.problem = None;

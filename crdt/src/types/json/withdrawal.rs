@@ -1,0 +1,251 @@
+//! Plans how a device takes back its unsent edits at the places that a backend has refused.
+//!
+//! Mostly it leaves out the dots that it has added there, and keeps those that it has removed. But a move has two ends, and
+//! a value must be neither lost nor doubled:
+//!
+//! - If a member inside the moved value is refused, the move stays, and the member is set back.
+//! - Otherwise the move is withdrawn at both ends, and the edits inside the value are written again at its source.
+
+use std::collections::BTreeMap;
+
+use causal::{ActorId, CausalContext};
+use serde_json::Value;
+
+use crate::hub::RejectedChange;
+use crate::kernel::repair::Link;
+use crate::types::json::Json;
+use crate::types::json::places::is_member;
+use crate::{DotStore as _, Edit, Error, State};
+
+type Address = crate::kernel::repair::Address<ActorId>;
+type Dots = CausalContext<ActorId>;
+
+/// What a rebase must do differently.
+#[derive(Default)]
+pub(crate) struct Withdrawal {
+    /// The dots that only the device has, and that it must not write again.
+    pub(crate) dropped: Dots,
+    /// The node's dots that must stay, although the device may have removed them.
+    pub(crate) kept: Dots,
+    /// The values to set after the rebase. `None` removes a member.
+    pub(crate) corrections: Vec<(Address, Option<Value>)>,
+    /// What is withdrawn, for the app.
+    pub(crate) changes: Vec<RejectedChange>,
+}
+
+struct Move {
+    source: Address,
+    destination: Address,
+    is_unsent: bool,
+}
+
+/// The places that unsent moves have taken one value through, its source first.
+struct Route(Vec<Address>);
+
+impl Route {
+    fn all_unsent(moves: &[Move]) -> Vec<Self> {
+        let mut routes: Vec<Self> = Vec::new();
+        // The moves of one actor have ascending ids.
+        for Move { source, destination, .. } in moves.iter().filter(|it| it.is_unsent) {
+            match routes.iter_mut().find(|route| route.destination() == source) {
+                Some(route) => route.0.push(destination.clone()),
+                None => routes.push(Self(vec![source.clone(), destination.clone()])),
+            }
+        }
+        routes
+    }
+
+    fn source(&self) -> &Address {
+        &self.0[0]
+    }
+
+    fn destination(&self) -> &Address {
+        &self.0[self.0.len() - 1]
+    }
+}
+
+struct Planner<'p> {
+    ours: &'p Json,
+    theirs: &'p Json,
+    /// The dots that only the device has.
+    news: Dots,
+    plan: Withdrawal,
+}
+
+impl Withdrawal {
+    /// Plans for a device that has merged all of the node's state.
+    pub(crate) fn of_places(ours: &State<Json>, theirs: &State<Json>, refused: &[Address]) -> Self {
+        let news = ours.context().minus(theirs.context());
+        let mut planner = Planner { ours, theirs, news, plan: Self::default() };
+        let mut moves = planner.moves();
+        let mut routes = Route::all_unsent(&moves);
+        let mut places = Vec::new();
+        for address in refused {
+            places.extend(planner.place_to_withdraw(address, &routes));
+        }
+        let mut withdrawn = Vec::new();
+        loop {
+            if let Some(at) = routes.iter().position(|route| route.0.iter().any(|end| is_within(end, &places))) {
+                let route = routes.swap_remove(at);
+                places.extend(route.0.iter().cloned());
+                withdrawn.push(route);
+            } else if let Some(at) = moves.iter().position(|it| is_within(&it.destination, &places)) {
+                // The device may have edited the value before it knew of this move. Its notes there would repeat that.
+                places.push(moves.swap_remove(at).source);
+            } else {
+                break;
+            }
+        }
+        // With several, one value may have moved out of another. Writing the outer one again would then remove it.
+        if let [route] = &withdrawn[..] {
+            planner.keep_edits_of(route);
+        }
+        let mut outermost: Vec<Address> = Vec::new();
+        for place in crate::btree::collect(places.into_iter().map(|place| (place, ()))).into_keys() {
+            if !is_within(&place, &outermost) {
+                planner.withdraw(&place);
+                outermost.push(place);
+            }
+        }
+        planner.plan
+    }
+
+    /// Describes all edits that only the device has.
+    pub(crate) fn describe_all(ours: &State<Json>, theirs: &State<Json>) -> Vec<RejectedChange> {
+        let news = ours.context().minus(theirs.context());
+        let planner = Planner { ours, theirs, news, plan: Self::default() };
+        let effect = [ours.part(&planner.news), theirs.part(&theirs.dots().minus(&ours.dots()))];
+        let places = Json::touched_places(effect.each_ref());
+        places.iter().filter_map(|(address, _)| planner.describe(address)).collect()
+    }
+}
+
+fn is_within(address: &[Link<ActorId>], places: &[Address]) -> bool {
+    places.iter().any(|place| address.starts_with(place))
+}
+
+impl Planner<'_> {
+    /// Returns the moves that the document remembers, by ascending id.
+    fn moves(&self) -> Vec<Move> {
+        let mut sources = BTreeMap::new();
+        let mut arrivals = Vec::new();
+        self.ours.each_open_place(&mut |address, place, _| {
+            for (_, note) in place.departures().iter().filter(|(_, note)| !note.is_follower) {
+                sources.insert((note.stamp.id, note.stamp.key), address.to_vec());
+            }
+            for (dot, note) in place.arrivals() {
+                arrivals.push(((note.stamp.id, note.stamp.key), (self.news.contains(dot), address.to_vec())));
+            }
+        });
+        let to_move = |(stamp, (is_unsent, destination))| {
+            Some(Move { source: sources.get(&stamp)?.clone(), destination, is_unsent })
+        };
+        crate::btree::collect(arrivals.into_iter()).into_iter().filter_map(to_move).collect()
+    }
+
+    /// Returns the place whose dots must be withdrawn for a refusal, unless a correction is enough.
+    fn place_to_withdraw(&mut self, address: &[Link<ActorId>], routes: &[Route]) -> Option<Address> {
+        for route in routes {
+            let Some(end) = route.0.iter().find(|end| address.starts_with(end)) else { continue };
+            // The elements inside a moved value have new ids, so only its members can be found at both ends.
+            let members: Address =
+                address[end.len()..].iter().take_while(|link| matches!(link, Link::Key(_))).cloned().collect();
+            let is_corrected = !members.is_empty() && self.set_back(route, &members);
+            return (!is_corrected).then(|| end.clone());
+        }
+        // A value cannot come back without the containers that the device has removed or replaced around it.
+        for len in 1..=address.len() {
+            let (place, container) = (&address[..len], &address[..len - 1]);
+            if self.theirs.path_of(place).is_some() && self.ours.path_of(place).is_none() {
+                let is_container = |it: &Json| if is_member(place) { it.is_object() } else { it.is_array() };
+                let has_container = self.ours.place_at(container).is_some_and(is_container);
+                return Some(if has_container { place } else { container }.to_vec());
+            }
+        }
+        Some(address.to_vec())
+    }
+
+    /// Gives a member of a moved value what it has at the node, and returns whether that differs.
+    fn set_back(&mut self, route: &Route, members: &[Link<ActorId>]) -> bool {
+        if self.theirs.path_of(route.source()).is_none() || self.ours.path_of(route.destination()).is_none() {
+            return false;
+        }
+        let [source, destination] = [route.source(), route.destination()].map(|end| [end, members].concat());
+        if self.plan.corrections.iter().any(|(address, _)| *address == destination) {
+            return true;
+        }
+        let old = shown_value(self.theirs, &source);
+        let new = shown_value(self.ours, &destination);
+        if old == new {
+            return false;
+        }
+        let path = nearest_path(self.ours, &destination);
+        self.plan.changes.push(RejectedChange { path, old: old.clone(), new });
+        self.plan.corrections.push((destination, old));
+        true
+    }
+
+    /// Writes the edits inside a moved value again, at the place where it stays.
+    fn keep_edits_of(&mut self, route: &Route) {
+        let old = shown_value(self.theirs, route.source());
+        let new = shown_value(self.ours, route.destination());
+        if old.is_some() && new.is_some() && old != new {
+            self.plan.corrections.push((route.source().clone(), new));
+        }
+    }
+
+    fn withdraw(&mut self, address: &[Link<ActorId>]) {
+        let dropped = dots_at(self.ours, address).intersection(&self.news);
+        let kept = dots_at(self.theirs, address).minus(&dots_at(self.ours, address));
+        if !dropped.is_empty() || !kept.is_empty() {
+            self.plan.changes.extend(self.describe(address));
+        }
+        self.plan.dropped.union(&dropped);
+        self.plan.kept.union(&kept);
+    }
+
+    fn describe(&self, address: &[Link<ActorId>]) -> Option<RejectedChange> {
+        let old = shown_value(self.theirs, address);
+        // An edit that has lost against a sibling, or lies in a removed element, is described too.
+        let has_value = |place: &&Json| {
+            self.ours.path_of(address).is_some()
+                || !place.edits_among(&place.dots().intersection(&self.news)).is_empty()
+        };
+        let new = self.ours.place_at(address).filter(has_value).map(|place| place.value_with(&self.news));
+        let path = nearest_path(if new.is_some() { self.ours } else { self.theirs }, address);
+        (old.is_some() || new.is_some()).then_some(RejectedChange { path, old, new })
+    }
+}
+
+fn shown_value(root: &Json, address: &[Link<ActorId>]) -> Option<Value> {
+    root.path_of(address)?;
+    root.place_at(address).map(Json::to_value)
+}
+
+fn nearest_path(root: &Json, address: &[Link<ActorId>]) -> Vec<crate::PathSegment> {
+    let nothing = Json::default();
+    let segment = |depth| root.place_at(&address[..depth]).unwrap_or(&nothing).nearest_segment(&address[depth]);
+    (0..address.len()).map(segment).collect()
+}
+
+/// Returns the dots at a place and inside it. Those of an element include its presence and its slots.
+fn dots_at(root: &Json, address: &[Link<ActorId>]) -> Dots {
+    let mut dots = root.stored_at(address).map(|place| place.dots()).unwrap_or_default();
+    if let [array @ .., Link::Item(id)] = address
+        && let Some(list) = root.place_at(array).and_then(|array| array.fields.array.store())
+    {
+        dots.extend(list.presence_of(id).copied());
+        dots.extend(list.all_slots_of(id));
+    }
+    dots
+}
+
+impl Edit<'_, Json> {
+    /// Makes one of the corrections of a [`Withdrawal`].
+    pub(crate) fn correct(&mut self, address: &[Link<ActorId>], value: Option<&Value>) -> Result<(), Error<ActorId>> {
+        self.at_address(address, &mut |place| match value {
+            Some(value) => place.write(value),
+            None => place.clear(),
+        })
+    }
+}
