@@ -133,13 +133,16 @@ impl Capabilities {
     pub const COMPACT_FRAMES: Self = Self(1 << 53);
     /// Its shell applies the settings and users in the cluster metadata.
     pub const CLUSTER_SETTINGS: Self = Self(1 << 54);
+    /// Its application checks the uploads of devices with their bucket's function.
+    pub const CHECKED_UPLOADS: Self = Self(1 << 55);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::DESCRIPTIONS.with_earlier().0
             | Self::CONFIRMATIONS.0
             | Self::BATCHES.0
             | Self::COMPACT_FRAMES.0
-            | Self::CLUSTER_SETTINGS.0,
+            | Self::CLUSTER_SETTINGS.0
+            | Self::CHECKED_UPLOADS.0,
     );
     /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
     pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();

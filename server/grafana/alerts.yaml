@@ -49,6 +49,10 @@ groups:
         expr: increase(dotted_errors_total{code="NOQUORUM"}[5m]) > 0
         labels: {severity: critical}
         annotations: {summary: "commands at {{ $labels.instance }} fail with NOQUORUM"}
+      - alert: DottedUploadCheckFails
+        expr: increase(dotted_upload_checks_failed_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "devices cannot upload through {{ $labels.instance }}, because a bucket's function fails; its log has the cause"}
       - alert: DottedSlowCommands
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(dotted_command_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

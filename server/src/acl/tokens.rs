@@ -9,10 +9,11 @@ mod key_set;
 mod rules;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use jsonwebtoken::{EncodingKey, Header};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::acl::tokens::key::Key;
 pub(crate) use crate::acl::tokens::key_set::KeySet;
@@ -45,15 +46,21 @@ pub(crate) struct Grant {
     /// The end of the grant, in milliseconds since 1970.
     pub(crate) expires_ms: u64,
     prefixes: Prefixes,
+    /// All claims of the token, as JSON.
+    pub(crate) claims: Arc<str>,
     /// The key that verified the token.
     key: Option<Key>,
 }
 
 impl Grant {
-    /// Returns the grant of a device on a node without keys.
-    pub(crate) fn unrestricted() -> Self {
+    /// Returns the grant of a device on a node without keys. It takes the claims of any token, so that a bucket's function can be
+    /// developed there.
+    pub(crate) fn unrestricted(token: Option<&str>) -> Self {
+        let decoded =
+            token.and_then(|token| jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(token).ok());
+        let claims = Value::Object(decoded.map(|token| token.claims).unwrap_or_default()).to_string().into();
         let prefixes = Prefixes { write: vec![String::new()], ..Prefixes::default() };
-        Self { user: String::new(), expires_ms: u64::MAX, prefixes, key: None }
+        Self { user: String::new(), expires_ms: u64::MAX, prefixes, claims, key: None }
     }
 
     /// Returns the name under which its quotas count, if it has a token. Tokens without a subject count by their rights.
@@ -192,7 +199,7 @@ impl Verifier {
         self.check_issuer_and_audience(&claims, &key)?;
         let mut prefixes = self.claimed_prefixes(all)?;
         self.rules.grant(&claims.sub, &mut prefixes);
-        Ok(Grant { user: claims.sub, expires_ms, prefixes, key: Some(key) })
+        Ok(Grant { user: claims.sub, expires_ms, prefixes, claims: all.to_string().into(), key: Some(key) })
     }
 
     fn check_issuer_and_audience(&self, claims: &Claims, key: &Key) -> Result<(), String> {

@@ -43,7 +43,15 @@ pub enum What {
 
 /// Builds a script without a user: the ACL check has already required read access to every key.
 fn script(source: &[u8]) -> Script<'_> {
-    Script { source, caller: None, allowed: Allowed::Keyed, function: None, limit: SCRIPT_TIMEOUT, allows_oom: false }
+    Script {
+        source,
+        caller: None,
+        allowed: Allowed::Keyed,
+        function: None,
+        limit: SCRIPT_TIMEOUT,
+        allows_oom: false,
+        keeps_false: false,
+    }
 }
 
 impl Job {

@@ -59,6 +59,8 @@ pub(crate) struct Script<'a> {
     pub(crate) limit: Duration,
     /// Whether it may add data while the keys exceed their limit. Otherwise it may only after it has written.
     pub(crate) allows_oom: bool,
+    /// Whether a result of `false` must be told from none, which RESP2 cannot.
+    pub(crate) keeps_false: bool,
 }
 
 /// The commands that a script may call.
@@ -297,7 +299,33 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let function = header.split(' ').find_map(|word| word.strip_prefix("call="));
     let allowed = if is_read_only { Allowed::ReadOnly } else { Allowed::All };
     let caller = arguments.restricted_user();
-    let script = Script { source, caller, allowed, function, limit, allows_oom: !header.is_empty() };
+    let script =
+        Script { source, caller, allowed, function, limit, allows_oom: !header.is_empty(), keeps_false: false };
     within(keys.namespace(), keys, |keys| execute_script(&script, (&key_names, &argv), Some(keys), node))
         .map_err(Refused::Abort)
+}
+
+/// Calls the function that checks a device's upload to a key. The upload has been let in already, however full the node is.
+pub(crate) fn call_check(
+    function: &str,
+    key: &[u8],
+    upload: &[u8],
+    keys: &mut Keys<'_, '_>,
+    node: &Arc<Node>,
+) -> Result<Reply, Failure> {
+    let Some(source) = functions::source_of_call(function.as_bytes(), node) else {
+        return Ok(Reply::error("ERR Function not found"));
+    };
+    let Ok((header, _)) = shebang::header(&source) else { return Ok(Reply::error("ERR Missing library metadata")) };
+    let is_read_only = shebang::flags(&header).any(|flag| flag == "no-writes");
+    let script = Script {
+        source: &source,
+        caller: None,
+        allowed: if is_read_only { Allowed::ReadOnly } else { Allowed::All },
+        function: header.split(' ').find_map(|word| word.strip_prefix("call=")),
+        limit: Duration::from_millis(node.config.script_ms.get()),
+        allows_oom: true,
+        keeps_false: true,
+    };
+    within(keys.namespace(), keys, |keys| execute_script(&script, (&[key], &[upload]), Some(keys), node))
 }

@@ -200,6 +200,18 @@ fn register_devices(registry: &mut Registry, node: &Node) {
         "Connections, uploads and subscriptions that a quota has refused or ended",
         over_quota,
     );
+    let refused_uploads = ConstCounter::new(node.sync.devices.refused_uploads.load(Ordering::Relaxed));
+    registry.register(
+        "uploads_refused",
+        "Uploads of devices that their bucket's function has refused",
+        refused_uploads,
+    );
+    let failed_checks = ConstCounter::new(node.sync.devices.failed_checks.load(Ordering::Relaxed));
+    registry.register(
+        "upload_checks_failed",
+        "Uploads whose function was missing, has failed or has timed out",
+        failed_checks,
+    );
     gauge(
         registry,
         "device_buffer_bytes",

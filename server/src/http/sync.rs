@@ -53,7 +53,7 @@ pub(crate) fn serve_local_devices(node: &Arc<Node>) -> Result<impl Fn() -> Duple
                 if let Ok(admitted) = node.admit_device(None) {
                     tokio::task::spawn_local(connection::serve(
                         Box::new(stream),
-                        Grant::unrestricted(),
+                        Grant::unrestricted(None),
                         admitted,
                         Arc::clone(&node),
                     ));
@@ -91,7 +91,7 @@ async fn authorize(token: Option<&str>, is_local: bool, node: &Node) -> Result<G
     } else if !node.acl.is_open() {
         Err("this node has a password, so devices need tokens: start it with --sync-keys".to_owned())
     } else {
-        Ok(Grant::unrestricted())
+        Ok(Grant::unrestricted(token))
     }
 }
 

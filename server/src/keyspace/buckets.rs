@@ -15,6 +15,8 @@ use crate::keyspace::quorums::Quorums;
 pub const MAX_BUCKETS: usize = 256;
 /// The prefix of a bucket's name in the cluster metadata; the key prefix follows.
 const NAME_PREFIX: &[u8] = b"bucket:";
+/// That of the entry with the name of a bucket's function.
+const CHECK_PREFIX: &[u8] = b"check:";
 /// The encoding version.
 const VERSION: u8 = 1;
 /// The bits of the byte after the quorums, if there is one. Without any, the locality is the cluster. The retention of a
@@ -46,6 +48,8 @@ pub struct Buckets {
     /// The prefixes of those that have a conditional quorum.
     conditional: RwLock<Vec<Vec<u8>>>,
     pub(crate) has_conditional: AtomicBool,
+    /// The prefixes of those whose uploads are checked, each with a function. Concurrent settings give one prefix several.
+    checks: RwLock<Vec<(Vec<u8>, String)>>,
 }
 
 impl Buckets {
@@ -78,6 +82,23 @@ impl Buckets {
                 .any(|prefix| key.starts_with(prefix))
     }
 
+    /// Returns the functions that must accept a device's upload to a key. A bucket with a longer prefix does not lift a check.
+    pub(crate) fn checks_of(&self, key: &[u8]) -> Vec<String> {
+        let mut functions = Vec::new();
+        for (prefix, function) in self.checks.read().unwrap_or_else(PoisonError::into_inner).iter() {
+            if key.starts_with(prefix) && !functions.contains(function) {
+                functions.push(function.clone());
+            }
+        }
+        functions
+    }
+
+    /// Returns the function that the bucket with this prefix names itself.
+    pub(crate) fn own_check(&self, prefix: &[u8]) -> Option<String> {
+        let checks = self.checks.read().unwrap_or_else(PoisonError::into_inner);
+        checks.iter().find(|(own, _)| own == prefix).map(|(_, function)| function.clone())
+    }
+
     /// Fills the unset options from the key's bucket. Costs one atomic load while there are no buckets.
     #[must_use]
     pub fn fill_in(&self, chosen: Quorums, key: &[u8]) -> Quorums {
@@ -91,6 +112,13 @@ impl Buckets {
 
     /// Replaces the buckets with those in the cluster metadata.
     pub(crate) fn apply(&self, decisions: &Decisions) {
+        let mut checks = Vec::new();
+        for (name, functions) in decisions.iter() {
+            if let Some(prefix) = name.strip_prefix(CHECK_PREFIX) {
+                checks.extend(functions.map(|function| (prefix.to_vec(), String::from_utf8_lossy(function).into())));
+            }
+        }
+        *self.checks.write().unwrap_or_else(PoisonError::into_inner) = checks;
         let all: Vec<_> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
         let evictable = all.iter().filter(|(_, extras)| extras.is_evictable).map(|(bucket, _)| bucket.prefix.clone());
         *self.evictable.write().unwrap_or_else(PoisonError::into_inner) = evictable.collect();
@@ -109,6 +137,11 @@ impl Buckets {
 #[must_use]
 pub fn name_of(prefix: &[u8]) -> Vec<u8> {
     [NAME_PREFIX, prefix].concat()
+}
+
+/// Returns the name of the entry that holds a bucket's function.
+pub(crate) fn name_of_check(prefix: &[u8]) -> Vec<u8> {
+    [CHECK_PREFIX, prefix].concat()
 }
 
 /// Encodes a bucket's settings for the cluster metadata.

@@ -178,6 +178,11 @@ impl Document {
         !self.lives.is_empty()
     }
 
+    /// Returns whether any edit has been stored. A device creates a document before it uploads one.
+    pub(crate) fn has_contents(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
     pub(crate) fn json(&self) -> &Json {
         self.hub.json()
     }

@@ -1,4 +1,4 @@
-//! `DOT.BUCKET`: default quorums, the slot and the change feed of the keys with a common prefix.
+//! `DOT.BUCKET`: default quorums, the slot, the change feed and the check of uploads for the keys with a common prefix.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::units::SECONDS;
 use crate::config::zones;
-use crate::keyspace::buckets::{Bucket, Extras, MAX_BUCKETS, encode_with, name_of};
+use crate::keyspace::buckets::{Bucket, Extras, MAX_BUCKETS, encode_with, name_of, name_of_check};
 use crate::keyspace::feeds::MAX_FEEDS;
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::legacy::BucketSlot;
@@ -33,7 +33,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "Manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
+    "Manages the default quorums of keys with a prefix, whether they share a slot, their change feed, and the function that checks uploads.",
     run,
 )
 .subcommands(subcommands::DOT_BUCKET)];
@@ -42,8 +42,15 @@ pub(super) const MAX_PREFIX_BYTES: usize = 249;
 /// The longest retention of a feed: ten years.
 const MAX_RETENTION_S: u64 = 3_650 * 86_400;
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [CHECK function] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
+
+struct Settings {
+    quorums: Quorums,
+    extras: Extras,
+    /// The function that checks uploads.
+    check: Option<String>,
+}
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let step = run_subcommand(arguments, session, node);
@@ -68,7 +75,9 @@ fn run_subcommand(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>
                 .map_reply(|it| if it.is_error() { it } else { Reply::Integer(1) });
         }
         ("DEL", 3) => {
-            let exists = node.buckets.all().iter().any(|bucket| bucket.prefix == arguments.get(2));
+            let prefix = arguments.get(2);
+            let exists = node.buckets.all().iter().any(|bucket| bucket.prefix == prefix)
+                || node.buckets.own_check(prefix).is_some();
             // Do not gossip the removal of a bucket that does not exist.
             if exists { store(arguments.get(2), None, node).map(|_| Reply::Integer(1)) } else { Ok(Reply::Integer(0)) }
         }
@@ -80,15 +89,20 @@ fn run_subcommand(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>
 fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
     const SWITCHES: [&str; 3] = ["ONESLOT", "CONDITIONAL", "EVICTABLE"];
-    let feed_at = (3..arguments.len()).find(|at| arguments.is(*at, "FEED"));
+    // A function may have the name of an option.
+    let check_at = (3..arguments.len()).find(|at| arguments.is(*at, "CHECK"));
+    let is_of_check = |at: usize| check_at.is_some_and(|check_at| at == check_at || at == check_at + 1);
+    let others = || (3..arguments.len()).filter(|at| !is_of_check(*at));
+    let feed_at = others().find(|at| arguments.is(*at, "FEED"));
     let is_of_feed = |at: usize| feed_at.is_some_and(|feed_at| at == feed_at || at == feed_at + 1);
-    let is_option = |at: &usize| *at == 2 || !(is_of_feed(*at) || SWITCHES.iter().any(|it| arguments.is(*at, it)));
-    let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
+    let is_option = |at: &usize| !is_of_feed(*at) && !SWITCHES.iter().any(|it| arguments.is(*at, it));
+    let options: Vec<ByteString> =
+        [2].into_iter().chain(others().filter(is_option)).map(|at| arguments.get(at).into()).collect();
     let [is_one_slot, is_conditional, is_evictable] =
-        SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
-    let feed_s = feed_at
-        .map(|at| parse_retention(if at + 1 < arguments.len() { arguments.get(at + 1) } else { &[] }))
-        .transpose()?;
+        SWITCHES.map(|switch| others().any(|at| arguments.is(at, switch)));
+    let value_after = |at: usize| if at + 1 < arguments.len() { arguments.get(at + 1) } else { &[] };
+    let check = check_at.map(|at| parse_check(value_after(at), node)).transpose()?;
+    let feed_s = feed_at.map(|at| parse_retention(value_after(at))).transpose()?;
     let options = Arguments::kept(&options);
     let WithOptions { mut quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
@@ -129,7 +143,7 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
             return Err(Reply::error(format!("ERR the limit of {MAX_FEEDS} feeds is reached")));
         }
     }
-    let settings = (quorums, Extras { is_evictable, is_conditional, feed_s });
+    let settings = Settings { quorums, extras: Extras { is_evictable, is_conditional, feed_s }, check };
     if is_one_slot {
         return Ok(with_slot(prefix, Some(settings), session, node));
     }
@@ -139,6 +153,17 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
         Some(_) => Step::Wait(Box::pin(async move { await_feed(&prefix, &node).map(|()| reply).await })),
         None => reply.into(),
     })
+}
+
+/// The function need not be loaded yet: a restore or a deployment may bring it later.
+fn parse_check(name: &[u8], node: &Node) -> Result<String, Reply> {
+    if name.is_empty() || !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
+        return Err(Reply::error(
+            "ERR CHECK needs the name of a function, which has only letters, numbers and underscores",
+        ));
+    }
+    node.require(Capabilities::CHECKED_UPLOADS, "has no CHECK")?;
+    Ok(String::from_utf8_lossy(name).into())
 }
 
 fn parse_retention(text: &[u8]) -> Result<u64, Reply> {
@@ -156,7 +181,7 @@ async fn await_feed(prefix: &[u8], node: &Node) {
 }
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
-fn with_slot(prefix: &[u8], settings: Option<(Quorums, Extras)>, session: &Session, node: &Arc<Node>) -> Step {
+fn with_slot(prefix: &[u8], settings: Option<Settings>, session: &Session, node: &Arc<Node>) -> Step {
     let user = Arc::clone(&session.user);
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
@@ -187,8 +212,8 @@ async fn set_slot(prefix: &[u8], is_one: bool, user: &User, node: &Arc<Node>) ->
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
-fn store(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    let has_feed = settings.is_some_and(|(_, extras)| extras.feed_s.is_some());
+fn store(prefix: &[u8], settings: Option<Settings>, node: &Arc<Node>) -> Result<Reply, Reply> {
+    let has_feed = settings.as_ref().is_some_and(|settings| settings.extras.feed_s.is_some());
     let old_feed = node.feeds.known.borrow().get(prefix).cloned();
     if name_of(prefix).len() > MAX_DECISION_NAME_BYTES {
         return Err(long_prefix(prefix));
@@ -197,8 +222,16 @@ fn store(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node>) -
     if has_feed && old_feed.is_none() {
         node.set_feed_id(prefix, true).map_err(refused)?;
     }
-    let value = settings.map(|(quorums, extras)| encode_with(&quorums, extras));
+    let check = settings.as_ref().and_then(|settings| settings.check.as_deref());
+    // The check comes first and goes last, so that a failure in between leaves no upload unchecked.
+    if let Some(function) = check {
+        store_metadata((&name_of_check(prefix), prefix), Some(function.as_bytes()), node)?;
+    }
+    let value = settings.as_ref().map(|settings| encode_with(&settings.quorums, settings.extras));
     store_metadata((&name_of(prefix), prefix), value.as_deref(), node)?;
+    if check.is_none() && node.buckets.own_check(prefix).is_some() {
+        store_metadata((&name_of_check(prefix), prefix), None, node)?;
+    }
     if let Some(feed) = old_feed.filter(|_| !has_feed) {
         node.set_feed_id(prefix, false).map_err(refused)?;
         // The entries of a feed that has never started must be removed too.
@@ -248,6 +281,7 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     settings.extend(node.buckets.is_conditional(&bucket.prefix).then(|| (text("CONDITIONAL"), Reply::Integer(1))));
     let retention_s = node.feeds.known.borrow().get(&bucket.prefix).map(|feed| feed.retention_s);
     settings.extend(retention_s.map(|seconds| (text("FEED"), Reply::Integer(seconds as i64))));
+    settings.extend(node.buckets.own_check(&bucket.prefix).map(|function| (text("CHECK"), text(&function))));
     named([
         ("prefix", Reply::copied(&bucket.prefix)),
         ("settings", Reply::Map(settings)),

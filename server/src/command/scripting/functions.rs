@@ -66,17 +66,20 @@ pub(super) fn inline_library(command: &mut [ByteString], node: &Node) {
     if let [name, function, ..] = command
         && ["FCALL", "FCALL_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
     {
-        let Loaded { libraries, revisions } = node.functions.loaded();
-        if let Some((at, found)) = find(&libraries, &function.0) {
-            *name = ByteString::from(if name.0.len() == 5 { "EVAL" } else { "EVAL_RO" });
-            *function = libraries[at].call(&found).into();
-            // An interpreter keeps the variables of a source, and a library that was loaded again must start with new ones.
-            function.0.extend(format!("\n--{:x}", revisions[at]).bytes());
-            if let Some(reference) = super::reference_to(&function.0, node) {
-                *function = reference.into();
-            }
-        }
+        let Some(source) = source_of_call(&function.0, node) else { return };
+        *name = ByteString::from(if name.0.len() == 5 { "EVAL" } else { "EVAL_RO" });
+        *function = super::reference_to(&source, node).unwrap_or(source).into();
     }
+}
+
+/// Returns the script that calls a function, if that exists.
+pub(super) fn source_of_call(function: &[u8], node: &Node) -> Option<Vec<u8>> {
+    let Loaded { libraries, revisions } = node.functions.loaded();
+    let (at, found) = find(&libraries, function)?;
+    let mut source = ByteString::from(libraries[at].call(&found)).0;
+    // An interpreter keeps the variables of a source, and a library that was loaded again must start with new ones.
+    source.extend(format!("\n--{:x}", revisions[at]).bytes());
+    Some(source)
 }
 
 fn fcall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -177,6 +177,7 @@ impl Interpreter {
         })?;
         match outcome {
             (_, Some(why), location) => Err(mlua::Error::external(Raised(why.to_string_lossy(), location))),
+            (Value::Boolean(false), ..) if script.keeps_false => Ok(Reply::Boolean(false)),
             (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
     }

@@ -231,7 +231,7 @@ pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     sub("DEL", 3, ADMIN, NO_KEYS, "Removes a bucket.").takes("prefix"),
     sub("GET", 3, ADMIN, NO_KEYS, "Returns the bucket that applies to the key with this name.").takes("name"),
     sub("LIST", 2, ADMIN, NO_KEYS, "Lists the buckets."),
-    sub("SET", -4, ADMIN, NO_KEYS, "Sets the options of the keys with a prefix, on all nodes.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED duration | R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms) .."),
+    sub("SET", -4, ADMIN, NO_KEYS, "Sets the options of the keys with a prefix, on all nodes.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED duration | CHECK function | R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms) .."),
     HELP,
 ];
 pub(crate) const DOT_CONFIG: &[Subcommand] = &[

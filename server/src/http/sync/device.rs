@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use crate::acl::tokens::Grant;
 use crate::clients::devices::{Buffer, DeviceConnection, Pool, UsageNews};
 use crate::command::dispatch;
+use crate::command::dot::devices::checks::Verdict;
 use crate::command::dot::devices::{OVER_QUOTA, device_session};
 use crate::command::rounds::Caller;
 use crate::node::Node;
@@ -124,15 +125,41 @@ impl Device {
     }
 
     async fn run(&self, direction: Direction, key: &[u8], request: Vec<u8>, room: Option<Usage>) -> Reply {
-        let node = &self.node;
-        let began = Instant::now();
         let is_push = direction == Direction::Push;
         let mut argv = vec![if is_push { "DOT.PUSH" } else { "DOT.PULL" }.into(), key.into(), ByteString(request)];
         if let Some(room) = room {
             argv.extend([room.documents, room.bytes].map(|amount| ByteString::from(amount.to_string())));
         }
-        let mut session = device_session(key, is_push, node);
-        let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(&argv), &mut session, node).await;
+        if !is_push || self.node.buckets.checks_of(key).is_empty() {
+            return self.run_command(&argv, is_push).await;
+        }
+        let keyword_at = argv.len();
+        argv.extend(["CLAIMS".into(), self.grant.claims.as_bytes().into()]);
+        let mut reply = self.run_command(&argv, is_push).await;
+        if let Some(Verdict::MayCreate) = Verdict::of(&reply) {
+            argv[keyword_at] = "CREATE".into();
+            reply = self.run_command(&argv, is_push).await;
+        }
+        let stats = &self.node.sync.devices;
+        match Verdict::of(&reply) {
+            Some(Verdict::Refused(answer)) => {
+                stats.refused_uploads.fetch_add(1, Relaxed);
+                Reply::bulk(answer)
+            }
+            Some(Verdict::Failed(why)) => {
+                stats.note_failed_check(key, &why);
+                // The cause may tell of the function's source and of other keys.
+                Reply::error("the function that checks uploads has failed; the node's log has the cause")
+            }
+            _ => reply,
+        }
+    }
+
+    async fn run_command(&self, argv: &[ByteString], is_push: bool) -> Reply {
+        let node = &self.node;
+        let began = Instant::now();
+        let mut session = device_session(&argv[1].0, is_push, node);
+        let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(argv), &mut session, node).await;
         let reply = step.run_to_reply(Caller { pass, ..Caller::default() }, Budget::of(node), node).await;
         node.stats.calls.record(session.stats_index, began.elapsed(), reply.is_error());
         reply

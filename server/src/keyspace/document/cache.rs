@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crdt::hub::{Author, Lives, Part, Problem, ProblemKind, Request};
+use crdt::hub::{Author, Lives, Part, Problem, Request, Review};
 use crdt::prelude::{ActorId, EditError};
 use crdt::{Edit, Json};
 use lru::LruCache;
@@ -141,6 +141,9 @@ impl Documents {
     }
 }
 
+/// The answer to an upload that was merged, and its changes if it is checked.
+type Merged = (Vec<u8>, Option<Review>);
+
 /// A document that is out of the cache for one command.
 pub(crate) struct OpenDocument<'a> {
     cache: &'a Documents,
@@ -212,30 +215,43 @@ impl OpenDocument<'_> {
     }
 
     /// Merges and stores a device's upload, and returns the answer or the problem. The document takes the lives that it did
-    /// not know.
+    /// not know. If it `is_checked`, the answer comes with what the upload has changed.
     pub(crate) fn push(
         &mut self,
         request: &Request<'_>,
+        is_checked: bool,
         keys: &mut Keys<'_, '_>,
-    ) -> Result<Result<Vec<u8>, Problem>, Failure> {
-        if request.lives().is_empty() && !request.creates() {
-            return Ok(Err(ProblemKind::Invalid.because("a device must create a document before it uploads")));
-        }
-        self.digest = STALE_DIGEST;
-        let (part, answer) = match self.document.hub.push(request) {
-            Ok(pushed) => pushed,
-            Err(problem) => return Ok(Err(problem)),
-        };
-        let part = if self.adopt(request.lives()) { Part::Snapshot } else { part };
+    ) -> Result<Result<Merged, Problem>, Failure> {
+        let is_new = self.adopt(request.lives());
         let had_devices = std::mem::replace(&mut self.document.has_devices, true);
-        let stored = self.write(true, keys, |it, author, keys| {
-            Ok(part.and(it.hub.repair(author, keys.now_ms()).map_err(failure)?))
+        let mut outcome = (Vec::new(), None);
+        let stored = self.try_write(true, keys, |it, author, keys| {
+            let pushed = if is_checked {
+                it.hub
+                    .push_for_review(request, author, keys.now_ms())
+                    .map(|(part, answer, review)| (part, answer, Some(review)))
+            } else {
+                it.hub.push(request).map(|(part, answer)| (part, answer, None))
+            };
+            let (part, answer, review) = match pushed {
+                Ok(pushed) => pushed,
+                Err(problem) => return Ok(Err(problem)),
+            };
+            outcome = (answer, review);
+            let part = if is_new { Part::Snapshot } else { part };
+            Ok(Ok(part.and(it.hub.repair(author, keys.now_ms()).map_err(failure)?)))
         })?;
         self.document.has_devices = had_devices;
         match stored {
-            Ok(()) => self.claim(keys).map(|()| Ok(answer)),
+            Ok(()) => self.claim(keys).map(|()| Ok(outcome)),
             Err(problem) => Ok(Err(problem)),
         }
+    }
+
+    /// Creates the document for a device, without contents, unless it exists.
+    pub(crate) fn create_empty(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        self.write(false, keys, |_, _, _| Ok(Part::None))?.map_err(failure)?;
+        self.claim(keys)
     }
 
     /// Returns whether [`Self::claim`] would write.
@@ -285,6 +301,16 @@ impl OpenDocument<'_> {
         keys: &mut Keys<'_, '_>,
         make: impl FnOnce(&mut Document, &mut Author, &Keys<'_, '_>) -> Result<Part, Failure>,
     ) -> Result<Result<(), Problem>, Failure> {
+        self.try_write(is_limited, keys, |document, author, keys| make(document, author, keys).map(Ok))
+    }
+
+    /// Like [`Self::write`], and stores nothing if `make` finds a problem.
+    fn try_write(
+        &mut self,
+        is_limited: bool,
+        keys: &mut Keys<'_, '_>,
+        make: impl FnOnce(&mut Document, &mut Author, &Keys<'_, '_>) -> Result<Result<Part, Problem>, Failure>,
+    ) -> Result<Result<(), Problem>, Failure> {
         let id = xxh3_64(&self.name);
         let (known, salt) = self.cache.with(|cache| (cache.authors.pop(&id), cache.salt));
         // A new actor each time that the author is forgotten would make the document grow with every edit.
@@ -298,7 +324,10 @@ impl OpenDocument<'_> {
         };
         self.digest = STALE_DIGEST;
         let part = make(&mut self.document, &mut author, keys);
-        let stored = part.and_then(|part| self.document.store(self.key, (&mut author, part), limit, keys));
+        let stored = part.and_then(|part| match part {
+            Ok(part) => self.document.store(self.key, (&mut author, part), limit, keys),
+            Err(problem) => Ok(Err(problem)),
+        });
         self.cache.with(|cache| {
             cache.authors.put(id, author);
             if cache.authors.len() > MAX_AUTHORS {
