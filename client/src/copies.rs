@@ -65,7 +65,7 @@ impl Transfer {
     /// Tells the collections the outcome, once there is one. Returns whether the copy must go on syncing.
     fn proceed(&mut self, wake: &Wake) -> bool {
         let (key, (unsent, status)) = (&self.replica.key, self.replica.progress());
-        let is_refused = matches!(&status, Status::Failed(it) if [ProblemKind::Forbidden, ProblemKind::WrongType].contains(&it.kind));
+        let is_forbidden = matches!(&status, Status::Failed(it) if it.kind == ProblemKind::Forbidden);
         let is_other_kind = matches!(&status, Status::Failed(it) if it.kind == ProblemKind::WrongType);
         if is_other_kind && !std::mem::replace(&mut self.has_switched, true) && self.replica.switch_kind() {
             return true;
@@ -73,7 +73,7 @@ impl Transfer {
         match &status {
             _ if self.reports.is_empty() => {}
             Status::Failed(problem) if problem.kind == ProblemKind::Unavailable => return true,
-            Status::Failed(_) if !is_refused && unsent == 0 => self.fail(&status),
+            Status::Failed(_) if !is_forbidden && !is_other_kind && unsent == 0 => self.fail(&status),
             // The key may hold a new document by now, which an empty copy gets.
             Status::Deleted if unsent == 0 => {
                 match self.replica.with(State::reset) {
@@ -83,7 +83,15 @@ impl Transfer {
                 return false;
             }
             Status::Synced | Status::Deleted | Status::Failed(_) => {
-                let is_there = (!is_refused || unsent > 0) && self.replica.with(|state| state.device.is_there());
+                // A user who may no longer read a document keeps no copy of it.
+                let forget = |state: &mut State| {
+                    if state.device.is_off_limits() && state.device.has_edits() { state.reset() } else { Ok(()) }
+                };
+                if let Err(why) = self.replica.with(forget) {
+                    self.fail(&Status::Failed(ProblemKind::Storage.because(why.to_string())));
+                    return false;
+                }
+                let is_there = (!is_other_kind || unsent > 0) && self.replica.with(|state| state.device.is_there());
                 for (listing, report) in self.reports.drain(..) {
                     listing.with(|state| {
                         state.observe(key, is_there, false);

@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use crdt::hub::any_device::{AnyDevice, AnyStorage};
-use crdt::hub::{Content, Device, DeviceError, Peer, Status, Typed, Untyped};
+use crdt::hub::{Content, Device, DeviceError, Peer, RejectedEdit, Status, Typed, Untyped};
 use crdt::prelude::EditError;
 use crdt::{ChangeEvent, Edit, Json, OpenError, Storage as _};
 use serde_json::Value;
@@ -32,6 +32,8 @@ pub enum Event {
     Status(Status),
     /// Another device has come, gone or changed its presence. These are all of them now.
     Peers(BTreeMap<u64, Peer>),
+    /// An edit has been [rejected](Document::rejected), or dismissed. These are all of them now.
+    Rejected(Vec<RejectedEdit>),
 }
 
 pub(crate) struct State {
@@ -41,6 +43,7 @@ pub(crate) struct State {
     changes: Receiver<ChangeEvent>,
     status: Status,
     peers: BTreeMap<u64, Peer>,
+    rejected_ids: Vec<String>,
 }
 
 impl State {
@@ -51,6 +54,16 @@ impl State {
     /// Empties the copy, and ends its subscription.
     pub(crate) fn reset(&mut self) -> Result<(), DeviceError> {
         self.device.reset().map(|()| self.handle = None)
+    }
+
+    /// Forgets a rejected edit. If that empties the copy, it ends its subscription.
+    pub(crate) fn dismiss_rejected(&mut self, id: &str) -> Result<bool, DeviceError> {
+        let was_deleted = self.device.status() == Status::Deleted;
+        let was_listed = self.device.dismiss_rejected(id)?;
+        if was_deleted && self.device.status() != Status::Deleted {
+            self.handle = None;
+        }
+        Ok(was_listed)
     }
 
     /// Deletes the document, and ends its subscription.
@@ -92,7 +105,8 @@ impl Replica {
         };
         let (changes, status) = (device.subscribe(), device.status());
         let progress = watch::Sender::new((device.unsent(), status.clone()));
-        let state = State { device, handle: None, changes, status, peers: BTreeMap::new() };
+        let rejected_ids = device.rejected_ids();
+        let state = State { device, handle: None, changes, status, peers: BTreeMap::new(), rejected_ids };
         Ok(Self {
             key: key.to_owned(),
             files,
@@ -120,7 +134,9 @@ impl Replica {
                 return Err(OpenError::OtherType { storage: self.files.name() });
             }
             self.with(|state| {
-                let (is_empty, is_deleting) = (!state.device.has_edits(), state.device.unsent() > 0);
+                // Opening the storage as another type would drop its refused edits.
+                let is_empty = !state.device.has_edits() && state.device.rejected_ids().is_empty();
+                let is_deleting = state.device.unsent() > 0;
                 if !is_empty || state.device.status() == Status::Deleted {
                     state.device.save().and(state.device.store()).map_err(std::io::Error::other)?;
                 }
@@ -173,11 +189,28 @@ impl Replica {
             state.peers = state.device.peers().into_iter().map(|(id, peer)| (id, peer.clone())).collect();
             events.push(Event::Peers(state.peers.clone()));
         }
+        let rejected_ids = state.device.rejected_ids();
+        if rejected_ids != state.rejected_ids {
+            state.rejected_ids = rejected_ids;
+            events.push(Event::Rejected(state.device.rejected()));
+        }
         let has_changed = events.iter().any(|event| matches!(event, Event::Changed(_)));
-        if has_changed || events.contains(&Event::Status(Status::Deleted)) {
-            let is_there = state.device.is_there();
+        let may_join_or_leave = |event: &Event| match event {
+            Event::Status(Status::Deleted | Status::Synced) => true,
+            Event::Status(Status::Failed(_)) => state.device.is_off_limits(),
+            _ => false,
+        };
+        if has_changed || events.iter().any(may_join_or_leave) {
+            let is_off_limits = state.device.is_off_limits();
+            let is_there = state.device.is_there() && !is_off_limits;
             for listing in self.wake.listings_of(&self.key) {
-                if listing.with(|it| it.observe(&self.key, is_there, has_changed)) {
+                let observe = |it: &mut crate::listing::State| {
+                    if is_off_limits {
+                        it.note_forbidden();
+                    }
+                    it.observe(&self.key, is_there, has_changed)
+                };
+                if listing.with(observe) {
                     self.wake.edited(self.key.clone());
                 }
             }
@@ -374,6 +407,36 @@ impl<C: Content + 'static> Document<C> {
     /// If the disk fails.
     pub fn delete(&self) -> Result<(), DeviceError> {
         self.replica.change(State::delete)
+    }
+
+    /// Returns the edits that will never sync: those that the backend has refused, and those that a deletion has stranded. They
+    /// stay on disk until they are [dismissed](Self::dismiss_rejected). [`Event::Rejected`] tells of new ones.
+    #[must_use]
+    pub fn rejected(&self) -> Vec<RejectedEdit> {
+        lock(&self.replica.state).device.rejected()
+    }
+
+    /// Forgets a rejected edit, and returns whether it was listed. For stranded edits that [resets](Self::reset) the copy.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn dismiss_rejected(&self, id: &str) -> Result<bool, DeviceError> {
+        self.replica.change(|state| state.dismiss_rejected(id))
+    }
+
+    /// Stops waiting for the unsent edits, for example because the token will never allow them. They are listed as
+    /// [rejected](Self::rejected), with the whole value, and the copy is [reset](Self::reset). Returns whether there were any.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn reject_unsent(&self, reason: &str) -> Result<bool, DeviceError> {
+        self.replica.change(|state| {
+            let had_edits = state.device.reject_unsent(reason)?;
+            if had_edits {
+                state.handle = None;
+            }
+            Ok(had_edits)
+        })
     }
 
     /// Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none.

@@ -22,7 +22,7 @@ pub use async_trait::async_trait;
 pub use collection::{Collection, CollectionError};
 pub use crdt;
 use crdt::Storage;
-pub use crdt::hub::{DeviceError, Peer, Problem, ProblemKind, Status};
+pub use crdt::hub::{DeviceError, Peer, Problem, ProblemKind, RejectedChange, RejectedEdit, RejectionCause, Status};
 pub use crdt::{ChangeEvent, ChangeKind, Json, OpenError, PathSegment, Unit};
 pub use document::{Document, Event, TypedDocument};
 pub use listing::CollectionEvent;
@@ -207,6 +207,28 @@ impl Client {
             unsent.extend((edits > 0).then_some((key, edits)));
         }
         Ok(unsent)
+    }
+
+    /// Returns the [edits that will never sync](Document::rejected) of all documents, open or not, each with its key. It reads every copy.
+    ///
+    /// # Errors
+    /// Those of [`Self::document`].
+    pub fn rejected(&self) -> Result<Vec<(String, RejectedEdit)>, OpenError> {
+        let mut all = Vec::new();
+        for key in self.keys()? {
+            let replica = lock(&self.shared.copies).load(&key)?;
+            all.extend(replica.with(|state| state.device.rejected()).into_iter().map(|edit| (key.clone(), edit)));
+        }
+        Ok(all)
+    }
+
+    /// Forgets a rejected edit of a document, open or not, as [`Document::dismiss_rejected`] does.
+    ///
+    /// # Errors
+    /// If the copy cannot be opened, or the disk fails.
+    pub fn dismiss_rejected(&self, key: &str, id: &str) -> Result<bool, CollectionError> {
+        let replica = lock(&self.shared.copies).load(key).map_err(CollectionError::Open)?;
+        replica.change(|state| state.dismiss_rejected(id)).map_err(CollectionError::Edit)
     }
 
     /// Returns the sorted keys of the documents in the directory, and of those that were opened in storages of the app.

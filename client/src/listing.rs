@@ -65,6 +65,8 @@ pub(crate) struct State {
     /// The name of its subscription on the current connection, and the state of that.
     pub(crate) handle: Option<u16>,
     pub(crate) feed: Status,
+    /// Whether the cursor is of this subscription, and so of the current token.
+    has_page: bool,
     pub(crate) status: Status,
     pub(crate) subscribers: Subscribers<CollectionEvent>,
 }
@@ -92,6 +94,7 @@ impl Listing {
             room: 0,
             handle: None,
             feed,
+            has_page: false,
             status,
             subscribers,
         };
@@ -119,6 +122,7 @@ impl Listing {
     /// Starts a subscription, and returns its first message.
     pub(crate) fn connect(&self, state: &mut State, handle: u16) -> Vec<u8> {
         (state.handle, state.feed) = (Some(handle), Status::Syncing);
+        state.has_page = false;
         [&[TAG], json!({ "prefix": self.prefix, "cursor": state.cursor }).to_string().as_bytes()].concat()
     }
 }
@@ -126,7 +130,8 @@ impl Listing {
 impl State {
     fn apply(&mut self, Line { cursor, add, remove, stale, fresh }: Line) {
         self.reports += 1;
-        self.cursor = cursor.or(self.cursor.take());
+        // An empty cursor stands for none.
+        self.cursor = cursor.or(self.cursor.take()).filter(|cursor| !cursor.is_empty());
         self.keys.extend(add);
         remove.iter().for_each(|key| _ = self.keys.remove(key));
         self.stale.extend(stale.into_iter().map(|key| (key, self.reports)));
@@ -180,6 +185,13 @@ impl State {
         is_unchecked
     }
 
+    /// Notes that a key leaves because the token does not allow it. The cursor of an earlier token would not bring it back.
+    pub(crate) fn note_forbidden(&mut self) {
+        if !self.has_page && self.cursor.is_some() {
+            self.commit(Line { cursor: Some(String::new()), ..Line::default() });
+        }
+    }
+
     pub(crate) fn mark_stale(&mut self, key: &str) {
         self.commit(Line { stale: vec![key.to_owned()], ..Line::default() });
     }
@@ -199,6 +211,7 @@ impl State {
                 let known = if reset { self.keys.iter().cloned().collect() } else { deleted };
                 let stale = [known, changed].concat();
                 self.commit(Line { cursor: Some(cursor), stale: stale.clone(), ..Line::default() });
+                self.has_page = true;
                 if !matches!(self.feed, Status::Failed(_)) {
                     self.feed = if more { Status::Syncing } else { Status::Synced };
                 }
@@ -208,8 +221,14 @@ impl State {
             Some(Err(why)) => ProblemKind::Invalid.because(why.to_string()),
             None => ProblemKind::Invalid.because("the node is of a release without collections"),
         };
+        let mut stale = Vec::new();
+        // The documents were listed under other rights, so each must show whether it is still allowed.
+        if problem.kind == ProblemKind::Forbidden && self.cursor.is_some() {
+            stale.extend(self.keys.iter().cloned());
+            self.commit(Line { cursor: Some(String::new()), stale: stale.clone(), ..Line::default() });
+        }
         self.feed = Status::Failed(problem);
-        Vec::new()
+        stale
     }
 }
 

@@ -4,6 +4,7 @@ import { Document, type Initial, type Saved, type View } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, init, initTyped, typedEngine } from "./engine.js";
 import { every, isHidden } from "./page.js";
+import type { RejectedEdit } from "./rejected.js";
 import { type Log, type Storage, type StorageEvent, withoutEmptyWrite } from "./storage.js";
 import { Unsent } from "./unsent.js";
 import { Uploads } from "./uploads.js";
@@ -29,6 +30,8 @@ export interface ClientEvents {
   /** The client has connected to `node`. Or it is not connected, for the reason in `error`, and tries again unless it is offline. */
   connection: { node?: string; error?: Error };
   saved: Saved;
+  /** An edit has been rejected or dismissed, in any document and tab. These are all of them now. */
+  rejected: RejectedEdit[];
   /** The storage was erased, by this tab or another. The client is closed for good. */
   erased: undefined;
 }
@@ -97,6 +100,8 @@ export class Client extends Emitter<ClientEvents> {
       const saved = this.#unsent.savedOf("");
       if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
     });
+    this.#unsent.on("rejected", () => this.emit("rejected", this.#unsent.rejected));
+    this.#unsent.on("checked", () => void (this.hasListeners("rejected") && this.#readUnseen().catch(() => {})));
     this.persistent = Promise.resolve(options.storage.persist?.() ?? false).catch(() => false);
   }
 
@@ -231,7 +236,8 @@ export class Client extends Emitter<ClientEvents> {
     const document = await Document.open(key, { open, value: this.#storage.value }, connect, onClose);
     document.on("written", () => this.#collections.forEach((collection) => collection.noteWrite(key)));
     // Otherwise every start would open it again.
-    if (this.#storage.unsent && this.#unsent.isStored(key) && document.unsent === 0) await document.summarize().catch(() => {});
+    const isAllInCluster = document.unsent === 0 && document.rejected.length === 0;
+    if (this.#storage.unsent && this.#unsent.isStored(key) && isAllInCluster) await document.summarize().catch(() => {});
     this.#loaded.set(key, document);
     this.#unsent.watch(document);
     return document;
@@ -322,20 +328,48 @@ export class Client extends Emitter<ClientEvents> {
     return unsent;
   }
 
+  /**
+   * Returns the edits that will never sync, of all documents, open or not: those that the backend has refused, and those that a
+   * deletion has stranded. They stay stored until they are dismissed.
+   */
+  async rejected(): Promise<RejectedEdit[]> {
+    if (this.#isErased) return [];
+    await this.#unsent.check();
+    await this.#readUnseen();
+    return this.#unsent.rejected;
+  }
+
+  /** Opens the copies that may have rejected edits. Opening one makes them known. */
+  async #readUnseen(): Promise<void> {
+    for (const key of this.#unsent.unseenKeys) await this.#peek(key, () => {});
+  }
+
+  /** Forgets a rejected edit of a document, open or not, as `Document.dismissRejected` does. */
+  async dismissRejected({ key, id }: Pick<RejectedEdit, "key" | "id">): Promise<boolean> {
+    const { document, release } = this.acquire(key);
+    try {
+      const wasListed = await (await document).dismissRejected(id);
+      this.#collections.forEach((collection) => collection.checkAgain(key));
+      return wasListed;
+    } finally {
+      release();
+    }
+  }
+
   /** Returns the keys of the stored documents. */
   async keys(): Promise<string[]> {
     return this.#isErased ? [] : (await this.#storage.keys()).filter(isDocument);
   }
 
-  /** Resolves once the cluster has every edit in the storage. Rejects if the storage is erased, or the signal aborts. */
+  /** Resolves once the cluster has every edit in the storage that is not rejected. Rejects if the storage is erased, or the signal aborts. */
   async synced(signal?: AbortSignal): Promise<void> {
     await this.#refresh();
     let check = (): void => {};
-    const stops = [this.on("saved", () => check()), this.on("erased", () => check())];
+    const stops = [this.#unsent.on("change", () => check()), this.on("erased", () => check())];
     await new Promise<void>((resolve, reject) => {
       check = () => {
         if (this.#isErased) reject(new Error("the storage was erased"));
-        else if (this.#saved === "cluster") resolve();
+        else if (this.#unsent.progressOf("") === "cluster") resolve();
         else if (signal?.aborted) reject(new Error("some edits are not in the cluster yet", { cause: signal.reason }));
       };
       signal?.addEventListener("abort", check, { once: true });

@@ -4,7 +4,7 @@ import { type Channel, type Connection, pauseMs } from "./connection.js";
 import type { Document, Initial, Problem, Saved, Status } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, concat } from "./engine.js";
-import { Listing, type Stale } from "./listing.js";
+import { type Line, Listing, type Stale } from "./listing.js";
 import { type Log, Overtaken } from "./storage.js";
 import type { Unsent } from "./unsent.js";
 import type { Download, Uploads } from "./uploads.js";
@@ -41,12 +41,18 @@ const TABS_MS = 500;
 const CHANGED_HERE = -1;
 const UNCHECKED = -2;
 
+function newReport(): number {
+  return Math.floor(Math.random() * 2 ** 32);
+}
+
 /** The documents with a key prefix, all of which are kept on this device. Get one from `Client.collection`. */
 export class Collection<T = Json> extends Emitter<CollectionEvents> {
   readonly #listing: Listing;
   /** The documents that the app has open, with the functions that stop watching them. They sync by themselves. */
   readonly #open = new Map<string, { document: Document; stop: () => void }>();
   #channel?: Channel;
+  /** Whether the cursor is of this subscription, and so of the current token. */
+  #hasPage = false;
   #sorted?: readonly string[];
   /** The state of the subscription. With `synced`, the node has named every change. */
   #feed: Status = { state: "offline" };
@@ -145,14 +151,18 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     const receive = (message: Uint8Array): void => {
       const page = (message[0] === TAG ? JSON.parse(new TextDecoder().decode(message.subarray(1))) : undefined) as Page | undefined;
       if (!page) return this.#fail("invalid", "the node is of a release without collections");
-      if ("problem" in page) return this.#fail(page.problem, page.message);
+      if ("problem" in page) {
+        if (page.problem === "forbidden") this.#checkRights();
+        return this.#fail(page.problem, page.message);
+      }
       this.#commit(() => {
         if (channel !== this.#channel) return;
         // Another tab has stored a page first. Pages must form one history, so this tab continues from that.
         if (cursor !== this.#listing.cursor) return this.reconnect();
+        this.#hasPage = true;
         const { keys, stale } = this.#listing;
         const known = page.reset ? [...keys] : page.deleted.filter((key) => keys.has(key) || stale.has(key));
-        const report = Math.floor(Math.random() * 2 ** 32);
+        const report = newReport();
         const reported = [...known, ...page.changed].map((key): Stale => [key, report]);
         if (this.#feed.state !== "failed") this.#feed = { state: page.more ? "syncing" : "synced" };
         queueMicrotask(() => reported.forEach(([key]) => this.#sync(key)));
@@ -160,6 +170,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
       });
     };
     clearTimeout(this.#retry);
+    this.#hasPage = false;
     this.#channel?.close(CLOSE);
     const channel = (this.#channel = this.#closed ? undefined : this.host.connection.open(receive));
     channel?.send(concat([Uint8Array.of(TAG), new TextEncoder().encode(JSON.stringify({ prefix: this.prefix, cursor }))]));
@@ -168,16 +179,43 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     this.#show();
   }
 
+  /** The documents were listed under other rights, so each must show whether it is still allowed. */
+  #checkRights(): void {
+    this.#commit(() => {
+      if (this.#listing.cursor === undefined) return;
+      const keys = [...this.#listing.keys];
+      queueMicrotask(() => keys.forEach((key) => this.#sync(key)));
+      return { cursor: "", stale: keys.map((key): Stale => [key, newReport()]) };
+    });
+  }
+
+  /** Returns the change of the cursor for a key that leaves because the token does not allow it. That of an earlier token would not bring it back. */
+  #cursorWithout(isOffLimits: boolean): Pick<Line, "cursor"> {
+    return isOffLimits && !this.#hasPage ? { cursor: "" } : {};
+  }
+
+  /** @internal Syncs a key again, because its copy may have been reset. */
+  checkAgain(key: string): void {
+    if (!key.startsWith(this.prefix)) return;
+    this.#commit(() => {
+      queueMicrotask(() => this.#sync(key));
+      return { stale: [[key, newReport()]] };
+    });
+  }
+
   /** @internal Follows a document that the app has opened. */
   watch(document: Document): void {
     const { key } = document;
     if (!key.startsWith(this.prefix) || document.isClosed || this.#closed) return;
+    let isOffLimits = false;
     const update = (): void => {
       if (document.isClosed) return void (this.#open.get(key)?.stop(), this.#sync(key), this.#show());
-      const { isThere } = document;
+      // Between two tries, the document does not know its rights.
+      if (document.status.state !== "offline" || document.unsent > 0) isOffLimits = document.isOffLimits;
+      const isThere = document.isThere && !isOffLimits;
       // The copy may be older than a change that the cursor has passed.
       const stale = (): Stale[] => (this.#listing.stale.has(key) ? [] : [[key, UNCHECKED]]);
-      if (isThere !== this.#listing.keys.has(key)) this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: stale() }));
+      if (isThere !== this.#listing.keys.has(key)) this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: stale(), ...this.#cursorWithout(isOffLimits) }));
       this.#show();
     };
     let timer: ReturnType<typeof setTimeout> | undefined;
@@ -204,12 +242,16 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     return async (document) => {
       if (document instanceof Error) return this.#fail("storage", document.message);
       const { status, unsent } = document;
-      const isRefused = status.state === "failed" && ["forbidden", "wrong-type"].includes(status.problem);
+      const problem = status.state === "failed" ? status.problem : undefined;
+      const isRefused = problem === "forbidden" || problem === "wrong-type";
       if (status.state === "failed" && !isRefused && unsent === 0) return this.#fail(status.problem, `${key}: ${status.message}`);
       // The key may hold a new document by now, which an empty copy gets.
       const isOver = status.state === "deleted" && unsent === 0;
-      const isThere = document.isThere && (!isRefused || unsent > 0);
-      this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], fresh: isOver ? [] : [[key, report]] }));
+      const { isOffLimits } = document;
+      // A user who may no longer read a document keeps no copy of it.
+      if (isOffLimits && document.isThere) await document.resetIfOffLimits();
+      const isThere = document.isThere && (problem !== "wrong-type" || unsent > 0);
+      this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], fresh: isOver ? [] : [[key, report]], ...this.#cursorWithout(isOffLimits) }));
       if (isOver) await document.reset().then(() => this.#sync(key));
     };
   }

@@ -5,6 +5,7 @@ import { Emitter } from "./emitter.js";
 import { type Engine, type Json, type JsonInput, type Response, concat, jsonEngine, parse, stringify } from "./engine.js";
 import { isLeaving, onLeave } from "./page.js";
 import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
+import type { RejectedEdit } from "./rejected.js";
 import { type Log, Overtaken, type Rescued, type Storage, type Summary, type Unread } from "./storage.js";
 
 export type { Change } from "./changes.js";
@@ -17,7 +18,7 @@ export type Status = { state: "offline" | "syncing" | "synced" | "deleted" } | {
 
 /**
  * How far edits have come, whichever tab has made them: some are being stored, all are on this device, all are in the cluster, or
- * the storage has failed.
+ * the storage has failed. A rejected edit is on this device only, until it is dismissed.
  */
 export type Saved = "saving" | "device" | "cluster" | "failed";
 
@@ -49,6 +50,8 @@ export interface DocumentEvents {
   saved: Saved;
   peers: Peer[];
   unsent: number;
+  /** An edit has been rejected, or dismissed. These are all of them now. */
+  rejected: readonly RejectedEdit[];
   /** @internal The copy was written while it syncs. A listener of `change` would make each download compute its events. */
   written: undefined;
 }
@@ -144,6 +147,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #beforeMigration?: { value: T | null };
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
+  #rejected: readonly RejectedEdit[] = [];
+  /** Their ids at the last poll, which may not be stored yet. */
+  #rejectedIds: string[] = [];
   /** The JSON of the conflicts that their listeners know. */
   #knownConflicts = "";
   #retry?: ReturnType<typeof setTimeout>;
@@ -207,6 +213,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#isStale || this.#closed ? this.#unsent : this.#call<number>("unsent").result;
   }
 
+  /** The edits that will never sync, oldest first: those that the backend has refused, and those that a deletion has stranded. */
+  get rejected(): readonly RejectedEdit[] {
+    return this.#rejected;
+  }
+
   /** The other devices that show a presence. */
   get peers(): readonly Peer[] {
     return this.#peers;
@@ -219,6 +230,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** @internal Whether the copy holds a document. */
   get isThere(): boolean {
     return this.#status.state !== "deleted" && !this.#call<boolean>("isEmpty").result;
+  }
+
+  /** @internal Whether the token does not allow reading the document, and the copy has no unsent edit. */
+  get isOffLimits(): boolean {
+    return this.#call<boolean>("isOffLimits").result;
   }
 
   /** @internal */
@@ -408,9 +424,14 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#decide("redo", stringify(options?.scope ?? null));
   }
 
-  /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. */
+  /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. Refused edits stay listed. */
   reset(): Promise<void> {
     return this.#inOrder(() => this.#clear("reset"));
+  }
+
+  /** @internal Another tab may have edited the copy since it was found off limits. */
+  resetIfOffLimits(): Promise<void> {
+    return this.#inOrder(() => void (this.isOffLimits && this.#clear("reset")));
   }
 
   /**
@@ -419,6 +440,27 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    */
   delete(): Promise<void> {
     return this.#inOrder(() => this.#clear("delete"));
+  }
+
+  /** Forgets a rejected edit, and resolves to whether it was listed. For edits that a deletion has stranded, that resets the copy. */
+  dismissRejected(id: string): Promise<boolean> {
+    return this.#inOrder(() => {
+      const isStranded = this.#call<RejectedEdit[]>("rejected").result.some((edit) => edit.id === id && edit.cause === "deleted");
+      if (isStranded) this.#clear("reset");
+      return isStranded || this.#call<boolean>("dismissRejected", stringify(id)).result;
+    });
+  }
+
+  /**
+   * Stops waiting for the unsent edits, for example because the token will never allow them. They are listed as rejected, with the
+   * whole value, and the copy is reset. Resolves to whether there were any.
+   */
+  rejectUnsent(reason: string): Promise<boolean> {
+    return this.#inOrder(() => {
+      const hasEdits = this.unsent > 0 && this.#polled.state !== "deleted";
+      if (hasEdits) this.#clear("rejectUnsent", stringify(reason));
+      return hasEdits;
+    });
   }
 
   /** Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none. */
@@ -610,9 +652,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#turn(run).finally(() => (leave(), this.#showSaved()));
   }
 
-  #clear(operation: "reset" | "delete"): void {
+  #clear(operation: "reset" | "delete" | "rejectUnsent", argument?: string): void {
     this.#unsubscribe();
-    this.#announce(this.#call(operation));
+    this.#announce(this.#call(operation, argument));
     [this.#defaults, this.#madeInTurn] = [undefined, "clear"];
   }
 
@@ -714,8 +756,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#madeInTurn = undefined;
     if (this.#rescue) return this.#storeApart();
     if (!this.#channel && !this.#closed) this.#subscribe();
-    const { result, blobs } = this.#call<[boolean, number, Status?, Peer[]?]>("poll");
-    const [[replaces, unsent, status, peers], [written, ...messages], batch] = [result, blobs, this.#batch];
+    const { result, blobs } = this.#call<[boolean, number, Status?, Peer[]?, string[]?]>("poll");
+    const [[replaces, unsent, status, peers, rejectedIds], [written, ...messages], batch] = [result, blobs, this.#batch];
+    this.#rejectedIds = rejectedIds ?? this.#rejectedIds;
     [this.#batch, this.#writing] = [undefined, batch];
     this.#logBytes = (replaces ? 0 : this.#logBytes) + written!.length;
     try {
@@ -732,6 +775,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     messages.forEach((message) => this.#channel?.send(message));
     if (this.#channel && written!.length > 0) this.emit("written", undefined);
     if (written!.length > 0) this.#showConflicts();
+    this.#showRejected();
     this.#count(unsent);
     this.#appendedBytes = replaces ? 0 : this.#appendedBytes + written!.length;
     if (this.#appendedBytes > APPENDED_BYTES && !this.#closed) this.#saveSoon();
@@ -756,7 +800,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     // A value that is being typed in would cost each keystroke, and defaults may show that are not stored.
     const isKept = this.#keepsValue && this.isSmall && !this.#writing && this.#defaults === undefined && status.state !== "deleted";
     const json = isKept && !this.#call<boolean>("isEmpty").result ? JSON.stringify(this.value) : undefined;
-    return { isUnsent: unsent > 0, json: json && json.length <= SMALL_BYTES ? json : undefined };
+    return { isUnsent: unsent > 0 || this.#rejectedIds.length > 0, json: json && json.length <= SMALL_BYTES ? json : undefined };
   }
 
   #saveNow(): void {
@@ -767,8 +811,15 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #showSaved(): void {
     const hasFailed = this.#status.state === "failed" && this.#status.problem === "storage";
     const isSaving = this.#batch || this.#writing || this.#rescue || this.#queued > 0;
-    const saved = hasFailed ? "failed" : isSaving && this.#id !== undefined ? "saving" : this.#unsent > 0 ? "device" : "cluster";
+    const isOnlyHere = this.#unsent > 0 || this.#rejected.length > 0;
+    const saved = hasFailed ? "failed" : isSaving && this.#id !== undefined ? "saving" : isOnlyHere ? "device" : "cluster";
     if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
+  }
+
+  #showRejected(): void {
+    if (this.#rejectedIds.join() === this.#rejected.map((edit) => edit.id).join()) return;
+    this.#rejected = this.#call<RejectedEdit[]>("rejected").result.map((edit) => ({ ...edit, key: this.key }));
+    this.emit("rejected", this.#rejected);
   }
 
   #saveSoon(): void {

@@ -7,4 +7,5 @@ export { DvvSet } from "./dvv-set.js";
 export { type Json, type JsonInput, init, initTyped } from "./engine.js";
 export { inIndexedDb } from "./indexed-db.js";
 export type { At, ById, Path, PathOf } from "./paths.js";
+export type { RejectedChange, RejectedEdit } from "./rejected.js";
 export { type Log, Overtaken, type Rescued, type Storage, type StorageEvent, type Summary, type Unread, inMemory } from "./storage.js";

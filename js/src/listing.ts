@@ -95,7 +95,8 @@ export class Listing {
 
   #apply(line: Line | void, changed: Set<string>): Line | void {
     if (!line) return;
-    this.cursor = line.cursor ?? this.cursor;
+    // An empty cursor stands for none.
+    this.cursor = (line.cursor ?? this.cursor) || undefined;
     line.add?.forEach((key) => (this.keys.add(key), changed.add(key)));
     line.remove?.forEach((key) => this.keys.delete(key) && changed.add(key));
     line.stale?.forEach(([key, report]) => this.stale.set(key, report));

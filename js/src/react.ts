@@ -10,6 +10,7 @@ import type { Collection } from "./collection.js";
 import type { Conflict, ConflictOptions, Document, Peer, Saved, Status } from "./document.js";
 import type { Json } from "./engine.js";
 import type { At, Path, PathOf, PathTo } from "./paths.js";
+import type { RejectedEdit } from "./rejected.js";
 import { bindTextarea } from "./textarea.js";
 
 const OFFLINE: Status = { state: "offline" };
@@ -137,6 +138,21 @@ export function useStatus<T>(source: Document<T> | Collection<T> | undefined): S
 /** Returns how far the edits of a client, a collection or a document have come, or `undefined` while that opens. */
 export function useSaved<T>(source: Client | Collection<T> | Document<T> | undefined): Saved | undefined {
   return useSource(source as Source<"saved"> | undefined, "saved", () => source?.saved);
+}
+
+/** Returns the edits that will never sync, of all documents of a client or of one document. `dismissRejected` removes one. */
+export function useRejected<T>(source: Client | Document<T> | undefined): readonly RejectedEdit[] {
+  const [found, setFound] = useState<{ source: unknown; all: readonly RejectedEdit[] }>();
+  useEffect(() => {
+    if (!source) return;
+    let isCurrent = true;
+    const show = (all: readonly RejectedEdit[]): void => void (isCurrent && setFound({ source, all }));
+    const stop = (source as Document<T>).on("rejected", show);
+    if ("key" in source) show(source.rejected);
+    else source.rejected().then(show, console.error);
+    return () => ((isCurrent = false), stop());
+  }, [source]);
+  return found && found.source === source ? found.all : NONE;
 }
 
 /**

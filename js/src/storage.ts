@@ -21,6 +21,7 @@ export interface Rescued {
 
 /** What is known of a document after a write. */
 export interface Summary {
+  /** Whether it has edits that only this device holds: unsent or rejected ones. */
   isUnsent: boolean;
   /** Its value, if that is small and the storage has `value`. */
   json?: string;

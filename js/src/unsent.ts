@@ -1,20 +1,24 @@
-/** Knows the documents of a storage that have unsent edits, whichever tab has made them, and has them uploaded. */
+/** Knows the documents of a storage that have unsent or rejected edits, whichever tab has made them, and has the unsent ones uploaded. */
 
 import type { Document, Saved, Status } from "./document.js";
 import { Emitter } from "./emitter.js";
+import type { RejectedEdit } from "./rejected.js";
 
 /** Another tab that is still writing to a document uploads it too. */
 const QUIET_MS = 2_000;
 const WORST_FIRST: Saved[] = ["failed", "saving", "device", "cluster"];
 
-export class Unsent extends Emitter<{ change: undefined }> {
+export class Unsent extends Emitter<{ change: undefined; checked: undefined; rejected: undefined }> {
   /** The keys that may have unsent edits, as far as the storage tells. A copy in memory knows better. */
   #stored = new Set<string>();
   readonly #loaded = new Map<string, Document>();
   /** Those of them whose edits are on their way to the cluster. */
   readonly #busy = new Set<Document>();
-  /** The copies of deleted documents. Their edits will never be uploaded. */
-  readonly #deleted = new Set<string>();
+  /** The copies that have nothing to upload, although the storage lists them: their edits are rejected. */
+  readonly #settled = new Set<string>();
+  readonly #rejected = new Map<string, readonly RejectedEdit[]>();
+  /** The stored keys whose copies have been read since their last write. */
+  readonly #seen = new Set<string>();
   /** The time at which another tab last wrote to each key. */
   readonly #writtenMs = new Map<string, number>();
   /** The copies that were closed while the storage was being asked, and whether they had unsent edits. */
@@ -40,8 +44,24 @@ export class Unsent extends Emitter<{ change: undefined }> {
     return this.#stored.has(key);
   }
 
+  /** The keys that may have rejected edits which are not known yet. */
+  get unseenKeys(): string[] {
+    return [...this.#stored].filter((key) => !this.#seen.has(key) && !this.#loaded.has(key));
+  }
+
+  /** The known rejected edits, by key. */
+  get rejected(): RejectedEdit[] {
+    return [...this.#rejected.keys()].sort().flatMap((key) => this.#rejected.get(key)!);
+  }
+
   /** Returns how far the edits of the documents with a prefix have come. */
   savedOf(prefix: string): Saved {
+    const saved = this.progressOf(prefix);
+    return saved === "cluster" && [...this.#rejected.keys()].some((key) => key.startsWith(prefix)) ? "device" : saved;
+  }
+
+  /** Like `savedOf`, without the rejected edits. */
+  progressOf(prefix: string): Saved {
     let worst: Saved = !this.#isKnown || this.#hasStored(prefix) ? "device" : "cluster";
     for (const { key, saved } of this.#busy) {
       if (key.startsWith(prefix) && WORST_FIRST.indexOf(saved) < WORST_FIRST.indexOf(worst)) worst = saved;
@@ -52,36 +72,47 @@ export class Unsent extends Emitter<{ change: undefined }> {
   /** Returns the status that the unsent edits of the documents with a prefix amount to. */
   statusOf(prefix: string): Status {
     for (const { key, status } of this.#busy) if (key.startsWith(prefix) && status.state === "failed") return status;
-    return { state: this.savedOf(prefix) === "cluster" ? "synced" : "syncing" };
+    return { state: this.progressOf(prefix) === "cluster" ? "synced" : "syncing" };
   }
 
   /** Follows a copy in memory until `release`. */
   watch(document: Document): void {
+    const { key } = document;
     const onChange = (): void => {
-      if (document.status.state === "deleted") this.#deleted.add(document.key);
-      else if (!document.isClosed) this.#deleted.delete(document.key);
-      const isBusy = document.saved !== "cluster" && this.#loaded.get(document.key) === document && !this.#deleted.has(document.key);
+      const hasOnlyRejected = document.saved === "device" && document.unsent === 0;
+      if (document.status.state === "deleted" || hasOnlyRejected) this.#settled.add(key);
+      else if (!document.isClosed) this.#settled.delete(key);
+      const isBusy = document.saved !== "cluster" && this.#loaded.get(key) === document && !this.#settled.has(key);
       if (isBusy) this.#busy.add(document);
       else this.#busy.delete(document);
       this.emit("change", undefined);
     };
-    this.#loaded.set(document.key, document);
+    this.#loaded.set(key, document);
     document.on("saved", onChange);
     document.on("status", onChange);
+    document.on("unsent", () => document.rejected.length > 0 && onChange());
+    document.on("rejected", (edits) => (this.#setRejected(key, edits), onChange()));
+    this.#setRejected(key, document.rejected);
     onChange();
   }
 
   release(document: Document): void {
-    const { key, unsent } = document;
+    const { key } = document;
+    const isOnlyHere = document.unsent > 0 || document.rejected.length > 0;
     this.#loaded.delete(key);
     this.#busy.delete(document);
-    this.#note(key, unsent > 0);
-    this.#closedMeanwhile.set(key, unsent > 0);
+    this.#note(key, isOnlyHere);
+    this.#closedMeanwhile.set(key, isOnlyHere);
+    if (isOnlyHere) this.#seen.add(key);
     this.emit("change", undefined);
   }
 
   noteWrites(keys: string[]): void {
-    keys.forEach((key) => this.#writtenMs.set(key, Date.now()));
+    for (const key of keys) {
+      this.#writtenMs.set(key, Date.now());
+      this.#seen.delete(key);
+      if (!this.#loaded.has(key)) this.#settled.delete(key);
+    }
   }
 
   /** Asks the storage again, and uploads what no other tab seems to. With `isUrgent` it uploads all. */
@@ -101,16 +132,27 @@ export class Unsent extends Emitter<{ change: undefined }> {
     this.#stored = new Set(await this.list());
     this.#closedMeanwhile.forEach((isUnsent, key) => this.#note(key, isUnsent));
     this.#isKnown = true;
+    // Another tab has dismissed them.
+    for (const key of this.#rejected.keys()) if (!this.#stored.has(key) && !this.#loaded.has(key)) this.#setRejected(key, []);
     this.#writtenMs.forEach((ms, key) => Date.now() - ms > QUIET_MS && this.#writtenMs.delete(key));
     const checks = [];
     for (const key of this.#stored) {
       const document = this.#loaded.get(key);
       // The word of the other tab's write may have been lost with that tab.
       if (document?.saved === "cluster" && !this.#writtenMs.has(key)) checks.push(document.summarize().catch(() => {}));
-      else if (!document && !this.#writtenMs.has(key) && !this.#deleted.has(key)) this.upload(key);
+      else if (!document && !this.#writtenMs.has(key) && !this.#settled.has(key)) this.upload(key);
     }
     await Promise.all(checks);
     this.emit("change", undefined);
+    this.emit("checked", undefined);
+  }
+
+  #setRejected(key: string, edits: readonly RejectedEdit[]): void {
+    const idsOf = (all: readonly RejectedEdit[] = []): string => all.map((edit) => edit.id).join();
+    if (idsOf(edits) === idsOf(this.#rejected.get(key))) return;
+    if (edits.length > 0) this.#rejected.set(key, edits);
+    else this.#rejected.delete(key);
+    this.emit("rejected", undefined);
   }
 
   #note(key: string, isUnsent: boolean): void {
@@ -119,7 +161,7 @@ export class Unsent extends Emitter<{ change: undefined }> {
   }
 
   #hasStored(prefix: string): boolean {
-    for (const key of this.#stored) if (key.startsWith(prefix) && !this.#loaded.has(key) && !this.#deleted.has(key)) return true;
+    for (const key of this.#stored) if (key.startsWith(prefix) && !this.#loaded.has(key) && !this.#settled.has(key)) return true;
     return false;
   }
 }

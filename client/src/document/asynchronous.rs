@@ -49,6 +49,24 @@ impl<C: Content + 'static> Document<C> {
         self.unblocked(move |document| document.edit_in_group(&group, change)).await
     }
 
+    /// Like [`Self::dismiss_rejected`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::dismiss_rejected`].
+    pub async fn dismiss_rejected_async(&self, id: &str) -> Result<bool, DeviceError> {
+        let id = id.to_owned();
+        self.unblocked(move |document| document.dismiss_rejected(&id)).await
+    }
+
+    /// Like [`Self::reject_unsent`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::reject_unsent`].
+    pub async fn reject_unsent_async(&self, reason: &str) -> Result<bool, DeviceError> {
+        let reason = reason.to_owned();
+        self.unblocked(move |document| document.reject_unsent(&reason)).await
+    }
+
     /// Like [`Self::undo`], for async code on tokio.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ import type { Draft } from "../draft.js";
 import type { Json } from "../engine.js";
 import type { AnyPath } from "../paths.js";
 import type { Place } from "../place.js";
-import { type Member, type Stored, compact, covers, decodeMember, namesToFold, newName, parse, toBase64 } from "./updates.js";
+import { type Member, type Stored, compact, covers, decodeMember, deletedBytesOf, isWasteful, namesToFold, newName, parse, toBase64 } from "./updates.js";
 
 const RETRY_MS = 1_000;
 
@@ -18,6 +18,10 @@ export class Content {
   readonly #members = new Map<string, Uint8Array>();
   /** The names of the members outside it that have been applied. */
   #otherNames = new Set<string>();
+  /** The valid ones among them that are in other logs, with the ids of those. The next write moves them to this log. */
+  readonly #strays = new Map<string, string>();
+  /** The estimated size of what has been deleted here since the whole log was last written. */
+  #deletedBytes = 0;
   /** Updates that the `Y.Doc` has and the log lacks. Later ones build on them, so the next write includes them. */
   #missing: Uint8Array[] = [];
   /** Whether some of those were made here, and must be written as soon as possible. */
@@ -36,16 +40,20 @@ export class Content {
     if (place.named.some((key) => typeof key === "number")) throw new TypeError("each element on the path of a Y.Doc must be a record with an id");
     const stored = parse(this.#get([]));
     const earlier = Y.encodeStateAsUpdate(doc);
-    this.#stop = document.on("change", (changes) => this.#follow(changes));
+    const stops = [document.on("change", (changes) => this.#follow(changes)), document.on("status", () => this.#shrinkIfTooLarge())];
+    this.#stop = () => stops.forEach((stop) => stop());
+    doc.on("afterTransaction", this.#countDeleted);
     doc.on("update", this.#onUpdate);
     this.#takeAll(stored);
     if (!covers([...this.#members.values()], [earlier])) this.#onUpdate(earlier, undefined);
+    this.#shrinkIfTooLarge();
   }
 
   close(): void {
     this.#stop?.();
     this.#stop = undefined;
     this.doc.off("update", this.#onUpdate);
+    this.doc.off("afterTransaction", this.#countDeleted);
     this.#writeIfDue();
     if (this.#isWriteDue) this.onError(new Error("edits of a Y.Doc were not stored, because its record was removed before them"));
   }
@@ -56,6 +64,22 @@ export class Content {
     this.#isWriteDue = true;
     this.#writeIfDue();
   };
+
+  readonly #countDeleted = (transaction: Y.Transaction): void => {
+    if (transaction.origin !== this.origin) this.#deletedBytes += deletedBytesOf(transaction);
+  };
+
+  /** The log may hold much that was deleted in an earlier run. */
+  #shrinkIfTooLarge(): void {
+    const { status } = this.document;
+    if (status.state !== "failed" || status.problem !== "too-large" || this.#members.size === 0) return;
+    const whole = Y.mergeUpdates([...this.#members.values()]);
+    const deletedBytes = whole.length - compact(whole, this.doc).length;
+    if (!isWasteful(new Map(), deletedBytes)) return;
+    this.#deletedBytes = Infinity;
+    this.#isWriteDue = true;
+    this.#writeIfDue();
+  }
 
   /** Reads by ids, since another listener may have changed the indexes after an event. */
   #get(inner: AnyPath): Json | undefined {
@@ -89,13 +113,19 @@ export class Content {
     }
   }
 
-  #takeAll({ log, members, others }: Stored): void {
+  #takeAll({ log, members, others, logIds }: Stored): void {
     this.#log = log;
     const gone = [...this.#members.keys()].map((name): Member => [name, undefined]);
     this.#take(new Map([...gone, ...members]));
 
-    const updates = others.filter(([name]) => !this.#otherNames.has(name)).flatMap(([name, value]) => this.#decode(name, value) ?? []);
+    const updates: Uint8Array[] = [];
+    for (const [name, value] of others.filter(([name]) => !this.#otherNames.has(name))) {
+      const update = this.#decode(name, value);
+      if (update) updates.push(update);
+      if (update && logIds.has(name)) this.#strays.set(name, logIds.get(name)!);
+    }
     this.#otherNames = new Set(others.map(([name]) => name));
+    for (const name of this.#strays.keys()) if (!logIds.has(name)) this.#strays.delete(name);
     if (updates.length > 0 && !covers([...this.#members.values()], updates)) this.#missing.push(...updates);
     this.#apply(updates);
   }
@@ -162,10 +192,13 @@ export class Content {
     const logs = [...this.place.named, "logs"];
     if (!this.#log) return draft.push(logs, { id: newName(), [newName()]: toBase64(update) });
     const log = [...logs, { id: this.#log.id }];
-    const folded = namesToFold(this.#members);
+    const folded = isWasteful(this.#members, this.#deletedBytes) ? [...this.#members.keys()] : namesToFold(this.#members);
     const merged = Y.mergeUpdates([update, ...folded.map((name) => this.#members.get(name)!)]);
     const isWhole = folded.length > 0 && folded.length === this.#members.size;
     draft.set([...log, newName()], toBase64(isWhole ? compact(merged, this.doc) : merged));
     for (const name of folded) draft.remove([...log, name]);
+    if (isWhole) this.#deletedBytes = 0;
+    // Those logs stay, because a device that is offline may still write to one.
+    for (const [name, id] of this.#strays) draft.remove([...logs, { id }, name]);
   }
 }

@@ -2,7 +2,7 @@
  * The stored form of a `Y.Doc`: `{ logs: [{ id, NAME: UPDATE, .. }] }`. Updates are in Base64 under random names, so no two devices write one member.
  *
  * An update cannot be read without those before it. So a log is a record in an array: if it is removed while a device types, its conflict has
- * all its members. Devices that start a text concurrently each create a log. They go on in the one with the least id, and copy the others' updates to it.
+ * all its members. Devices that start a text concurrently each create a log. They go on in the one with the least id, and move the others' updates to it.
  */
 
 import * as Y from "yjs";
@@ -37,6 +37,8 @@ export interface Stored {
   members: Member[];
   /** The members outside that log. */
   others: Member[];
+  /** The id of the log of each of those that is in one. */
+  logIds: Map<string, string>;
 }
 
 function isLog(value: unknown): value is { id: string } {
@@ -49,14 +51,15 @@ function membersOf(log: object): Member[] {
 
 /** Takes a stored value apart. It may be missing, or be a single log, as a conflict lists it. */
 export function parse(stored: unknown): Stored {
-  if (stored === undefined || stored === null) return { members: [], others: [] };
+  if (stored === undefined || stored === null) return { members: [], others: [], logIds: new Map() };
   if (typeof stored !== "object" || Array.isArray(stored)) throw new TypeError("the place of a Y.Doc must hold an object or nothing");
   const { logs = [], ...rest } = stored as { logs?: unknown };
   if (!Array.isArray(logs) || !logs.every(isLog)) throw new TypeError("the logs of a Y.Doc must be an array of records with ids");
   const [first, ...later] = [...logs].sort((one, other) => (one.id < other.id ? -1 : 1));
   const others = [rest, ...later].flatMap(membersOf);
-  if (!first) return { members: [], others };
-  return { log: { id: first.id, index: logs.indexOf(first) }, members: membersOf(first), others };
+  const logIds = new Map(later.flatMap((log) => membersOf(log).map(([name]): [string, string] => [name, log.id])));
+  if (!first) return { members: [], others, logIds };
+  return { log: { id: first.id, index: logs.indexOf(first) }, members: membersOf(first), others, logIds };
 }
 
 export function decodeMember(name: string, value: unknown): Uint8Array {
@@ -89,6 +92,26 @@ export function namesToFold(members: ReadonlyMap<string, Uint8Array>): string[] 
     smallerBytes += update.length;
   }
   return bySize.slice(0, count).map(([name]) => name);
+}
+
+/** Returns whether so much of a log has been deleted that all of it should be written again. */
+export function isWasteful(members: ReadonlyMap<string, Uint8Array>, deletedBytes: number): boolean {
+  if (deletedBytes < MAX_LOOSE_BYTES) return false;
+  return deletedBytes >= [...members.values()].reduce((sum, update) => sum + update.length, 0) / 4;
+}
+
+/** Estimates the size of the contents that a transaction has deleted. Call it before they are collected. */
+export function deletedBytesOf(transaction: Y.Transaction): number {
+  const sizeOf = (value: unknown): number => {
+    if (typeof value === "string" || value instanceof Uint8Array) return value.length;
+    const isPlain = typeof value === "object" && value !== null && !(value instanceof Y.AbstractType) && !(value instanceof Y.Doc);
+    return isPlain ? Object.values(value).reduce<number>((sum, inner) => sum + sizeOf(inner), 0) : 1;
+  };
+  let bytes = 0;
+  Y.iterateDeletedStructs(transaction, transaction.deleteSet, (struct) => {
+    if (struct instanceof Y.Item) bytes += struct.content instanceof Y.ContentString ? struct.length : sizeOf(struct.content.getContent());
+  });
+  return bytes;
 }
 
 /** Joins the adjacent characters of a whole document's update, and with `gc` drops deleted content. What cannot be applied yet stays. */

@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crdt::hub::{Content, Device, Secret, Status};
+use crdt::hub::{Content, Device, RejectedEdit, Secret, Status};
 use crdt::{DotStore as _, Loaded, Storage};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -81,8 +81,8 @@ pub(crate) struct Document<C: Contents> {
     device: Device<Queued, C::Content>,
     write: Write,
     contents: C,
-    /// The status and the peers of the last poll.
-    polled: Option<(Status, Value)>,
+    /// The status, the peers and the ids of the rejected edits at the last poll.
+    polled: Option<(Status, Value, Value)>,
 }
 
 fn status(status: &Status) -> Value {
@@ -112,7 +112,7 @@ fn open<C: Content>(argument: &Value, bytes: &[u8], write: Write) -> Result<Devi
 
 impl<C: Contents> AnyDocument for Document<C> {
     fn execute(&mut self, operation: &str, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
-        if ["receive", "follow", "takeOver", "reset"].contains(&operation) {
+        if ["receive", "follow", "takeOver", "reset", "dismissRejected", "rejectUnsent"].contains(&operation) {
             self.contents.note_arrival();
         }
         self.execute_any(operation, argument, bytes, blobs)
@@ -146,6 +146,10 @@ impl<C: Contents> Document<C> {
             }
             "isEmpty" => return Ok((!device.has_edits() || device.is_bottom()).into()),
             "unsent" => return Ok(device.unsent().into()),
+            "isOffLimits" => return Ok(device.is_off_limits().into()),
+            "rejected" => return Ok(device.rejected().iter().map(RejectedEdit::to_json).collect()),
+            "dismissRejected" => return Ok(device.dismiss_rejected(text(argument)?)?.into()),
+            "rejectUnsent" => return Ok(device.reject_unsent(text(argument)?)?.into()),
             "save" => device.save().and_then(|()| device.checkpoint())?,
             "reset" => device.reset()?,
             "delete" => device.delete()?,
@@ -158,8 +162,8 @@ impl<C: Contents> Document<C> {
         Ok(Value::Null)
     }
 
-    /// Returns whether the write replaces the storage, the number of unsent edits, and the status and peers if either has
-    /// changed. The first blob is to be written, and the others are then to be sent.
+    /// Returns whether the write replaces the storage, the number of unsent edits, and the status, the peers and the ids of the rejected
+    /// edits if any of those has changed. The first blob is to be written, and the others are then to be sent.
     fn poll(&mut self, blobs: &mut Vec<Vec<u8>>) -> Outcome {
         self.device.store()?;
         let messages = self.device.poll();
@@ -167,10 +171,10 @@ impl<C: Contents> Document<C> {
         blobs.extend([written].into_iter().chain(messages));
         let peers = self.device.peers();
         let peers = peers.map(|(id, peer)| json!({"id": format!("{id:016x}"), "user": peer.user, "state": peer.state}));
-        let now = (self.device.status(), peers.collect::<Value>());
+        let now = (self.device.status(), peers.collect::<Value>(), self.device.rejected_ids().collect::<Value>());
         let mut news = vec![replaces.into(), self.device.unsent().into()];
         if self.polled.as_ref() != Some(&now) {
-            news.extend([status(&now.0), now.1.clone()]);
+            news.extend([status(&now.0), now.1.clone(), now.2.clone()]);
             self.polled = Some(now);
         }
         Ok(news.into())
