@@ -1,6 +1,6 @@
 """The packed package works in Next.js with both bundlers, and in Vue.
 
-python3 test/frameworks.py PACKAGE_TGZ next|vue
+python3 test/frameworks.py PACKAGE_TGZ next|vue SYNC_URL
 """
 
 import os
@@ -15,6 +15,18 @@ from support import NPM_SETTINGS, free_ports, launch, running, wait_for_port
 OPEN = 'Client.open({ nodes: ["ws://127.0.0.1:1/sync"], storage: inIndexedDb("app"), online: false })'
 NEXT = {
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
+    "app/visits/route.js": """import { Client, inMemory } from "dotted-client";
+
+export async function POST() {
+  const client = await Client.open({ nodes: [process.env.DOTTED_SYNC], storage: inMemory() });
+  const visits = await client.document(crypto.randomUUID());
+  await visits.edit((draft) => draft.add(["count"], 1));
+  await visits.synced(AbortSignal.timeout(20_000));
+  const { value } = visits;
+  await client.close();
+  return Response.json(value);
+}
+""",
     "app/page.js": """"use client";
 import { Client, inIndexedDb } from "dotted-client";
 import { ClientProvider, useDocument, useValue } from "dotted-client/react";
@@ -49,7 +61,7 @@ with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
     for name, text in {"package.json": '{"type": "module"}', **files}.items():
         (root / name).parent.mkdir(exist_ok=True)
         (root / name).write_text(text.replace("OPEN", OPEN))
-    options = {"cwd": root, "env": {**os.environ, **NPM_SETTINGS, "NEXT_TELEMETRY_DISABLED": "1"}}
+    options = {"cwd": root, "env": {**os.environ, **NPM_SETTINGS, "NEXT_TELEMETRY_DISABLED": "1", "DOTTED_SYNC": sys.argv[3]}}
     subprocess.run(["npm", "install", *packages.split(), pathlib.Path(sys.argv[1]).resolve()], check=True, **options)
     for build in builds:
         subprocess.run(f"node_modules/.bin/{build}".split(), check=True, **options)
@@ -61,3 +73,5 @@ with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
                 page.goto(f"http://127.0.0.1:{port}")
                 page.get_by_role("button").click()
                 expect(page.get_by_role("button"), build).to_have_text(votes)
+            if files is NEXT:
+                assert page.request.post(f"http://127.0.0.1:{port}/visits").text() == '{"count":1}', build

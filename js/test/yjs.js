@@ -89,6 +89,47 @@ test("status and awareness follow the connection", async () => {
   await until(() => bob.text.toString() === "meanwhile");
 });
 
+test("the editor that was used last shows its caret, however many are open", async () => {
+  const [ann, bob] = await start("carets", 2);
+  const editorsOf = ({ board }) => Array.from({ length: 30 }, (_, at) => new DottedProvider(board, [`field${at}`], new Y.Doc()));
+  const [hers, his] = [ann, bob].map(editorsOf);
+  const user = { name: "Ann".repeat(30) };
+  hers.forEach(({ awareness }) => awareness.setLocalStateField("user", user));
+  for (const at of [0, 29]) {
+    hers[at].awareness.setLocalStateField("cursor", at + 1);
+    await until(() => [...his[at].awareness.getStates().values()].some(({ cursor }) => cursor === at + 1));
+  }
+  [...hers, ...his].forEach(({ doc }) => doc.destroy());
+});
+
+test("a large paste that is deleted again is no longer stored", async () => {
+  const [{ board, text }] = await start("paste", 1);
+  text.insert(0, "Hello");
+  text.insertEmbed(5, { image: "x".repeat(500_000) });
+  await board.synced();
+  text.delete(5, 1);
+  await board.synced();
+  assert.equal(textOf(board.value), "Hello");
+  assert.ok(JSON.stringify(board.value).length < 1_000);
+});
+
+test("typing is listed if a stale copy has removed the update before it", async () => {
+  const [office, field] = await start("stale", 2);
+  field.text.insert(0, "Seen.");
+  await until(() => office.text.toString() === "Seen.");
+  const form = office.board.value;
+  field.text.insert(5, " ");
+  await until(() => office.text.toString() === "Seen. ");
+  field.client.setOnline(false);
+  field.text.insert(6, "Do not enter!");
+  [office, field].forEach(({ provider }) => provider.destroy());
+  await office.board.edit((draft) => draft.set([], { ...form, title: "Roof" }));
+  await office.board.synced();
+  field.client.setOnline(true);
+  const listed = () => office.board.allConflicts().flatMap(({ values }) => values.map((log) => readYDoc(log).getText().toString()));
+  await until(() => listed().includes("Seen. Do not enter!"));
+});
+
 test("a text is stored whole after a failed write, a cleared place and a restored record", async () => {
   const storage = inMemory();
   let isFull = false;

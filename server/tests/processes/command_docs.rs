@@ -132,7 +132,7 @@ fn add_keywords(folder: &Path, keywords: &mut BTreeSet<String>) {
 fn every_option_of_a_handler_is_documented() {
     // Handlers name these only to refuse them.
     const REFUSED: &str = "ADDSLOTS DELSLOTS FAILOVER FORGET LOADEX MEET REPLICATE SETSLOT UNLOAD SYNC PSYNC";
-    const ERROR_CODES: &str = "CROSSSLOT NOGROUP NOQUORUM UNBLOCKED WRONGTYPE";
+    const ERROR_CODES: &str = "CHECKFAILED CROSSSLOT MAYCREATE NOGROUP NOQUORUM REFUSED UNBLOCKED WRONGTYPE";
     let docs = in_memory(&[]).client().call_frame(&["COMMAND", "DOCS"]);
     let mut documented: BTreeSet<String> =
         REFUSED.split(' ').chain(ERROR_CODES.split(' ')).map(str::to_owned).collect();

@@ -335,6 +335,7 @@ fn the_npm_package_works_in_node() {
                 "test/editing.js",
                 "test/collections.js",
                 "test/saving.js",
+                "test/rejected.js",
                 "test/merges.js",
                 "test/panic.js",
             ])
@@ -418,8 +419,9 @@ fn the_tutorial_for_offline_apps_works() {
 #[test]
 #[ignore = "scenarios: needs `cargo xtask js`, Chromium and playwright"]
 fn the_npm_package_works_in_next_and_vue() {
-    run_with_tarball("test/frameworks.py", &["next"]);
-    run_with_tarball("test/frameworks.py", &["vue"]);
+    let node = in_memory(&HTTP);
+    run_with_tarball("test/frameworks.py", &["next", &url(&node)]);
+    run_with_tarball("test/frameworks.py", &["vue", &url(&node)]);
 }
 
 fn run_with_tarball(script: &str, arguments: &[&str]) {

@@ -249,6 +249,7 @@ fn every_message_of_a_device_makes_its_check() {
             "AskDigest" => &[7],
             "Presence" => &[8],
             "Restart" => &[9],
+            "WantRefusals" => &[14],
             "Refill" => &[10, 0, 0],
             "Delete" => &[12],
             other => panic!("no example of {other}"),

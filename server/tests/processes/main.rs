@@ -17,6 +17,7 @@ mod bulk_commands;
 mod busy_node;
 mod causal_order;
 mod change_feed;
+mod checked_uploads;
 mod clients;
 mod clocks;
 mod cluster_settings;
