@@ -1,6 +1,6 @@
-"""The example in three browsers, against the demo: one goes offline, a node is killed, the network splits, and a conflict is resolved.
+"""The example in four browsers, against the demo: one goes offline, a node is killed, the network splits, a conflict is resolved, and an edit is refused.
 
-python3 test/board.py DOTTED PORT [screenshot]
+python3 test/board.py DOTTED PORT [screenshot [screenshot of the phone]]
 """
 
 import json
@@ -121,6 +121,32 @@ def through_netsplit(pages, demo):
             expect(page.get_by_label("Description")).to_contain_text(text)
 
 
+def refuse_member(member, manager, demo):
+    """A member finishes a card on a phone, while its node is cut off."""
+    member.get_by_role("button", name="Launch", exact=True).click()
+    card(member, "Launch on Monday").click()
+    expect(member.get_by_text("Last changed by")).to_be_visible()
+    demo.redis(1, "DOT.FAULT", "CUT", "a")
+    member.evaluate(ONLY_PORT, demo.port + 1000)
+    member.get_by_role("switch").uncheck()
+    member.get_by_role("switch").check()
+    enter(column(member, "To do").get_by_label("Add a card"), "Print flyers")
+    member.get_by_label("Column").select_option("done")
+    until([member], ON_DEVICE, todo=["Print flyers"])
+    demo.redis(1, "DOT.FAULT", "HEAL")
+    refusal = member.locator(".rejected")
+    expect(refusal).to_contain_text("Only a manager changes the column Done.")
+    until([member], ON_DEVICE, todo=["Launch on Monday", "Print flyers"])
+    until([manager], todo=["Launch on Monday", "Print flyers"])
+    card(manager, "Print flyers").click()
+    expect(manager.get_by_text("Last changed by dan")).to_be_visible()
+    if len(sys.argv) > 4:
+        member.screenshot(path=sys.argv[4])
+    assert member.evaluate("document.documentElement.scrollWidth <= innerWidth")
+    refusal.get_by_role("button", name="Dismiss").click()
+    until([member])
+
+
 def sign_out(page, address):
     tab = page.context.new_page()
     prepare(tab)
@@ -143,15 +169,19 @@ def sign_out(page, address):
 
 
 with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as (demo, address), sync_playwright() as playwright:
-    browser, errors, pages = launch(playwright), [], []
-    for user in ("ann", "bob", "cleo"):
-        page = browser.new_context(viewport={"width": 680, "height": 500}).new_page()
+    browser, errors = launch(playwright), []
+
+    def sign_in(user, role="manager", width=680, height=500):
+        page = browser.new_context(viewport={"width": width, "height": height}).new_page()
         prepare(page)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
         page.goto(address)
+        page.get_by_label("Your role").select_option(role)
         enter(page.get_by_label("Your name"), user)
-        pages.append(page)
+        return page
+
+    pages = [sign_in(user) for user in ("ann", "bob", "cleo")]
 
     def take_picture():
         if len(sys.argv) > 3:
@@ -168,6 +198,7 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
     create_boards(pages)
     part_and_meet(pages, demo, take_picture)
     through_netsplit(pages, demo)
+    refuse_member(sign_in("dan", "member", 360, 740), pages[1], demo)
     sign_out(pages[0], address)
     assert not errors, errors
     reload_without_network(pages[1])

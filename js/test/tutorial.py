@@ -94,7 +94,18 @@ def check(pages):
     follow(6, pages)
     save(bob, "salt", "1")
     until(pages, "salt: 1")
-    follow(7, [ann], "4173")
+    for path in (".env.secret", *(file.relative_to(root) for file in (root / ".dotted").iterdir() if file.is_file())):
+        assert ann.request.get(f"http://localhost:{PORTS['5173']}/{path}").status == 403, path
+    follow(7, pages)
+    part_and_meet(bob, ann, ("wine", "3"), ("jam", "1"))
+    bob.get_by_role("button", name="Only ann orders wine.").click()
+    until(pages, "jam: 1", "All saved")
+    for page in pages:
+        expect(page.locator("ul")).not_to_contain_text("wine")
+    follow(8, pages)
+    until(pages, "green tea: 1 box")
+    follow(9, [ann], "4173")
+    assert "dotted-typed" not in (root / "dist/sw.js").read_text()
     until([ann], "salt: 1")
     ann.evaluate("navigator.serviceWorker.ready.then(() => {})")
     stop("npx")
@@ -110,7 +121,8 @@ with tempfile.TemporaryDirectory(prefix="shopping") as folder, sync_playwright()
     windows = [browser.new_page(), browser.new_page()]
     for window in windows:
         prepare(window)
-        window.on("dialog", lambda dialog: dialog.accept("ann"))
+    windows[0].on("dialog", lambda dialog: dialog.accept("ann"))
+    windows[1].on("dialog", lambda dialog: dialog.accept("bob"))
     try:
         check(windows)
     finally:

@@ -1,7 +1,7 @@
 /** A board that a team edits together, also offline. Start `dotted demo`, and then `npm run example`. */
 
 import { Client, type Saved, inIndexedDb } from "dotted-client";
-import { ClientProvider, useClient, useCollection, useItems, useSaved } from "dotted-client/react";
+import { ClientProvider, useClient, useCollection, useItems, useRejected, useSaved } from "dotted-client/react";
 import { type FormEvent, type ReactElement, StrictMode, useEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
 
@@ -18,29 +18,39 @@ const SAVED: Record<Saved, string> = {
   failed: "Cannot save on this device",
 };
 
-function openClient(user: string): Promise<Client> {
+interface Account {
+  user: string;
+  role: string;
+}
+
+function openClient({ user, role }: Account): Promise<Client> {
   return Client.open({
     nodes: [0, 1, 2].map((node) => `ws://127.0.0.1:${FIRST_PORT + node}/sync`),
     storage: inIndexedDb(`board-${user}`),
-    token: async () => (await fetch(`/token?user=${encodeURIComponent(user)}`)).text(),
+    token: async () => (await fetch(`/token?${new URLSearchParams({ user, role })}`)).text(),
   });
 }
 
-function SignIn({ onUser }: { onUser: (user: string) => void }): ReactElement {
+function SignIn({ onAccount }: { onAccount: (account: Account) => void }): ReactElement {
   const submit = (event: FormEvent<HTMLFormElement>): void => {
     event.preventDefault();
-    onUser(String(new FormData(event.currentTarget).get("user")).trim());
+    const form = new FormData(event.currentTarget);
+    onAccount({ user: String(form.get("user")).trim(), role: String(form.get("role")) });
   };
   return (
     <form className="sign-in" onSubmit={submit}>
       <h1>Boards</h1>
       <input name="user" aria-label="Your name" placeholder="Your name" pattern=".*\S.*" maxLength={30} required autoFocus />
+      <select name="role" aria-label="Your role">
+        <option value="manager">Manager</option>
+        <option value="member">Member: cannot mark cards as done</option>
+      </select>
       <button className="primary">Sign in</button>
     </form>
   );
 }
 
-function Header({ user, onSignOut }: { user: string; onSignOut: () => void }): ReactElement {
+function Header({ account, onSignOut }: { account: Account; onSignOut: () => void }): ReactElement {
   const client = useClient();
   const saved = useSaved(client) ?? "saving";
   const [isOnline, setOnline] = useState(true);
@@ -57,10 +67,29 @@ function Header({ user, onSignOut }: { user: string; onSignOut: () => void }): R
       <label>
         <input type="checkbox" role="switch" checked={isOnline} onChange={({ target }) => setOnline(target.checked)} /> Online
       </label>
-      <b>{user}</b>
+      <span>
+        <b>{account.user}</b> ({account.role})
+      </span>
       <button onClick={() => void client?.erase(discards)}>Sign out</button>
     </header>
   );
+}
+
+/** The edits that will never sync: the backend has refused them, or their board was deleted first. */
+function Rejections(): ReactElement[] {
+  const client = useClient();
+  return useRejected(client).map((edit) => (
+    <div key={`${edit.key} ${edit.id}`} role="alert" className="rejected">
+      <span>
+        <b>Not saved.</b> {edit.reason}
+      </span>
+      <button onClick={() => void client?.dismissRejected(edit)}>Dismiss</button>
+      <details>
+        <summary>Your change</summary>
+        <pre>{JSON.stringify(edit.changes, undefined, 1)}</pre>
+      </details>
+    </div>
+  ));
 }
 
 function Boards({ user }: { user: string }): ReactElement {
@@ -90,13 +119,14 @@ function Boards({ user }: { user: string }): ReactElement {
 }
 
 function App(): ReactElement {
-  const [user, setUser] = useState(localStorage.getItem("user"));
-  useEffect(() => (user ? localStorage.setItem("user", user) : localStorage.removeItem("user")), [user]);
-  if (!user) return <SignIn onUser={setUser} />;
+  const [account, setAccount] = useState(() => JSON.parse(localStorage.getItem("account") ?? "null") as Account | null);
+  useEffect(() => localStorage.setItem("account", JSON.stringify(account)), [account]);
+  if (!account) return <SignIn onAccount={setAccount} />;
   return (
-    <ClientProvider key={user} client={() => openClient(user)}>
-      <Header user={user} onSignOut={() => setUser(null)} />
-      <Boards user={user} />
+    <ClientProvider key={account.user} client={() => openClient(account)}>
+      <Header account={account} onSignOut={() => setAccount(null)} />
+      <Rejections />
+      <Boards user={account.user} />
     </ClientProvider>
   );
 }

@@ -1,7 +1,7 @@
 /** One board: its columns, the open card, and its conflicts. */
 
 import type { Conflict, Document, Json } from "dotted-client";
-import { useConflicts, useDocument, usePresence, useTextarea, useValue } from "dotted-client/react";
+import { useConflicts, useDocument, usePresence, useRejected, useTextarea, useValue } from "dotted-client/react";
 import { type DragEvent, type FormEvent, type ReactElement, useState } from "react";
 
 import { type Board, COLUMNS, type Card, type Column, addCard, columnOf, columns, moveCard } from "./board.js";
@@ -42,6 +42,10 @@ function Conflicts({ board, shown }: { board: Document<Board>; shown: Board }): 
 function CardEditor({ board, column, card, user }: { board: Document<Board>; column: Column; card: Card; user: string }): ReactElement {
   const { id } = card;
   const [typed, setTyped] = useState<string>();
+  // Only the backend's function writes this document.
+  const author = useValue(useDocument<Record<string, string>>(`authors:${board.key}`), [id]);
+  // Yjs cannot take typing back, so the editor starts anew after a refusal.
+  const refusals = useRejected(board).length;
   const rename = (): void => {
     if (typed?.trim()) void board.edit((draft) => draft.set([column, { id }, "title"], typed.trim()));
     setTyped(undefined);
@@ -67,7 +71,8 @@ function CardEditor({ board, column, card, user }: { board: Document<Board>; col
         <button onClick={() => void board.edit((draft) => draft.remove([column, { id }]))}>Delete card</button>
       </div>
       {card.notes && <p>{card.notes}</p>}
-      <Description board={board} id={id} user={user} />
+      <Description key={refusals} board={board} id={id} user={user} />
+      {author && <small>Last changed by {author}</small>}
     </aside>
   );
 }
