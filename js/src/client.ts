@@ -385,7 +385,7 @@ export class Client extends Emitter<ClientEvents> {
   /**
    * Removes all data from this device, and closes the clients of all tabs on the storage. Call it to log out.
    *
-   * If there are unsent edits, `confirm` gets their numbers by key and says whether to discard them. Resolves to `false` if it
+   * If there are unsent or rejected edits, `confirm` gets their numbers by key and says whether to discard them. Resolves to `false` if it
    * declines, and rejects if there is no such function.
    */
   async erase(confirm?: (unsent: Map<string, number>) => boolean | Promise<boolean>): Promise<boolean> {
@@ -393,6 +393,8 @@ export class Client extends Emitter<ClientEvents> {
     // Another tab may edit further documents while the user decides.
     for (let told = new Map<string, number>(); ; ) {
       const unsent = await this.unsent();
+      // Stranded edits are among the unsent ones.
+      for (const { key, cause } of await this.rejected()) if (cause === "refused") unsent.set(key, (unsent.get(key) ?? 0) + 1);
       if ([...unsent].every(([key, edits]) => edits <= (told.get(key) ?? 0))) break;
       if (!confirm) throw new Error(`these documents have unsent edits: ${[...unsent.keys()].join(", ")}`);
       if (!(await confirm((told = unsent)))) return false;

@@ -69,6 +69,7 @@ test("a refused edit is taken back, and is listed until it is dismissed, also af
   const [{ id, ...edit }] = await client.rejected();
   const changes = [{ path: ["approved"], old: false, new: true }];
   assert.deepEqual(edit, { key: "r:refused", cause: "refused", reason: "Only a manager approves a report.", changes });
+  await assert.rejects(client.erase(), /r:refused/);
   assert.equal(await client.dismissRejected({ key: edit.key, id }), true);
   assert.deepEqual(await client.rejected(), []);
   await until(() => client.saved === "cluster");

@@ -429,7 +429,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         if lives.is_empty() && (self.has_edits() || self.durable.has_defaults()) {
             lives.insert(UNSENT_LIFE.to_vec());
         }
-        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, ..self.metadata.cleared() })
+        let discarded = self.value_to_discard();
+        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, discarded, ..self.metadata.cleared() })
     }
 
     fn clear(&mut self, metadata: DeviceMetadata) -> Result<(), DeviceError> {

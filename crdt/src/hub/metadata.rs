@@ -27,6 +27,8 @@ pub(super) struct DeviceMetadata {
     /// How often it has taken back refused edits. That brings removed values back, so a copy with a lower count cannot just merge.
     pub(super) withdrawals: u64,
     pub(super) refused: Arc<RefusedEdits>,
+    /// The value that its unsent deletion has discarded, if that had unsent edits. A refusal of the deletion lists it.
+    pub(super) discarded: Option<Arc<Value>>,
 }
 
 /// The refused edits that the app has not dismissed.
@@ -62,10 +64,13 @@ impl DeviceMetadata {
         let mut out = vec![if self.is_deleting { 2 } else { self.is_deleted.into() }];
         write_lives(&self.lives, &mut out);
         out.extend(self.secrets.values().flatten());
-        if self.has_only_migrations || self.withdrawals > 0 || !self.refused.all.is_empty() {
+        let discarded = if self.is_deleting { self.discarded.as_deref() } else { None };
+        let has_values = discarded.is_some() || !self.refused.all.is_empty();
+        if self.has_only_migrations || self.withdrawals > 0 || has_values {
             let counts = json!([self.has_only_migrations, self.withdrawals]);
             let refused = if self.refused.all.is_empty() { "[]" } else { &self.refused.json };
-            let mut json = format!("[{counts},{refused}]").into_bytes();
+            let discarded = discarded.map(|value| format!(",{value}")).unwrap_or_default();
+            let mut json = format!("[{counts},{refused}{discarded}]").into_bytes();
             json.resize(json.len().next_multiple_of(EXTENSION.len()), b' ');
             out.extend(EXTENSION);
             out.extend(json);
@@ -97,6 +102,7 @@ impl DeviceMetadata {
         self.withdrawals = json[0][1].as_u64()?;
         self.refused =
             RefusedEdits::of(json[1].as_array()?.iter().map(RejectedEdit::from_json).collect::<Option<_>>()?);
+        self.discarded = json.get(2).cloned().map(Arc::new);
         Some(())
     }
 }

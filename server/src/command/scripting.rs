@@ -305,6 +305,10 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
         .map_err(Refused::Abort)
 }
 
+/// The time of a check, and the size of the changes for which it gets a further millisecond.
+const CHECK_MS: u64 = 250;
+const CHECKED_BYTES_PER_MS: u64 = 256;
+
 /// Calls the function that checks a device's upload to a key. The upload has been let in already, however full the node is.
 pub(crate) fn call_check(
     function: &str,
@@ -318,12 +322,14 @@ pub(crate) fn call_check(
     };
     let Ok((header, _)) = shebang::header(&source) else { return Ok(Reply::error("ERR Missing library metadata")) };
     let is_read_only = shebang::flags(&header).any(|flag| flag == "no-writes");
+    // Devices repeat an upload whose check has timed out, and other commands wait each time.
+    let limit_ms = (CHECK_MS + upload.len() as u64 / CHECKED_BYTES_PER_MS).min(node.config.script_ms.get());
     let script = Script {
         source: &source,
         caller: None,
         allowed: if is_read_only { Allowed::ReadOnly } else { Allowed::All },
         function: header.split(' ').find_map(|word| word.strip_prefix("call=")),
-        limit: Duration::from_millis(node.config.script_ms.get()),
+        limit: Duration::from_millis(limit_ms),
         allows_oom: true,
         keeps_false: true,
     };

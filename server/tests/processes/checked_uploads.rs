@@ -107,9 +107,24 @@ fn creation_and_deletion_are_checked() {
     let (client, kept) = open(&data.path().join("ann"), options_of("inspector", &node), "report:kept");
     kept.edit(|it| it.set(json!({"site": "Roof"}))).unwrap();
     kept.wait_synced(TIMEOUT).unwrap();
+    client.set_online(false);
+    until(|| kept.status() == Status::Offline);
+    kept.edit(|it| it.key("site").set("Attic")).unwrap();
     kept.delete().unwrap();
+    drop((kept, client));
+    let (client, kept) = open(&data.path().join("ann"), options_of("inspector", &node), "report:kept");
     until(|| kept.rejected().len() == 1 && kept.value() == json!({"site": "Roof"}));
+    assert_eq!(kept.rejected()[0].to_json()["changes"], json!([{"path": [], "new": {"site": "Attic"}}, {"path": []}]));
     assert_eq!(redis.run("JSON.GET report:kept"), r#"{"site":"Roof"}"#);
+
+    load_check(&node, "redis.call('SET', 'upload', args[1]) redis.call('JSON.SET', keys[1], '$.by', 1) return {}");
+    kept.edit(|it| it.key("tags").set(json!([]))).unwrap();
+    kept.wait_synced(TIMEOUT).unwrap();
+    let upload: Value = serde_json::from_str(&redis.run("GET upload")).unwrap();
+    assert_eq!(upload["changes"], json!([{"path": ["tags"], "new": []}]));
+    kept.delete().unwrap();
+    until(|| kept.status() == Status::Deleted);
+    assert_eq!(redis.run("EXISTS report:kept"), "0");
 
     load_check(&node, "if cjson.decode(args[1]).created then return false end");
     let new = client.document("report:new").unwrap();
@@ -125,7 +140,7 @@ fn function_that_is_missing_fails_or_times_out_accepts_nothing_and_loses_nothing
     let data = tempfile::tempdir().unwrap();
     let node = checking_node(data.path());
     let mut redis = node.client();
-    redis.run_all("JSON.SET report:1 $ 0; CONFIG SET lua-time-limit 200");
+    redis.run("JSON.SET report:1 $ 0");
     let (client, report) = open(&data.path().join("ann"), options_of("inspector", &node), "report:1");
     report.wait_synced(TIMEOUT).unwrap();
     redis.run("FUNCTION DELETE reports");
@@ -137,7 +152,8 @@ fn function_that_is_missing_fails_or_times_out_accepts_nothing_and_loses_nothing
         until(|| report.status() == Status::Offline);
         client.set_online(true);
     };
-    for body in ["redis.call('SET', 'left', 1) error('broken')", "while true do end", "return {1, 2, 3}"] {
+    let results = ["return {1, 2, 3}", "return redis.status_reply('no')"];
+    for body in ["redis.call('SET', 'left', 1) error('broken')", "while true do end"].into_iter().chain(results) {
         load_check(&node, body);
         let failures = metric(&node, "dotted_upload_checks_failed_total");
         reconnect();

@@ -1,5 +1,9 @@
 //! The list of a device's edits that will never sync.
 
+use std::sync::Arc;
+
+use serde_json::Value;
+
 use crate::hub::content::Content;
 use crate::hub::device::{Device, DeviceError};
 use crate::hub::metadata::RefusedEdits;
@@ -45,6 +49,22 @@ impl<T: Storage, C: Content> Device<T, C> {
         vec![RejectedChange { path: Vec::new(), old: None, new: Some(self.to_json()) }]
     }
 
+    /// Returns the value that a deletion must keep until it is confirmed, because the value has unsent edits.
+    pub(super) fn value_to_discard(&self) -> Option<Arc<Value>> {
+        if self.metadata.is_deleting {
+            return self.metadata.discarded.clone();
+        }
+        let has_unsent_edit = self.unsent() > 0 && !self.has_no_unsent_edit();
+        has_unsent_edit.then(|| Arc::new(self.to_json()))
+    }
+
+    /// Returns the changes of an unsent deletion: the edits that it has discarded, and the removal.
+    pub(super) fn changes_of_deletion(&self) -> Vec<RejectedChange> {
+        let to = |new| RejectedChange { path: Vec::new(), old: None, new };
+        let edits = self.metadata.discarded.as_deref().map(|value| to(Some(value.clone())));
+        edits.into_iter().chain([to(None)]).collect()
+    }
+
     /// Forgets a [rejected](Self::rejected) edit, and returns whether it was listed. For stranded edits that [resets](Self::reset) the copy.
     ///
     /// # Errors
@@ -72,8 +92,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         if self.unsent() == 0 || self.metadata.is_deleted {
             return Ok(false);
         }
-        let removal = RejectedChange { path: Vec::new(), old: None, new: None };
-        let changes = if self.metadata.is_deleting { vec![removal] } else { self.whole_value() };
+        let changes = if self.metadata.is_deleting { self.changes_of_deletion() } else { self.whole_value() };
         let mut metadata = self.metadata.cleared();
         metadata.add_refused(RejectedEdit::refused(self.durable.new_actor()?, reason, changes));
         self.clear(metadata).map(|()| true)

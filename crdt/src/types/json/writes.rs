@@ -160,11 +160,17 @@ fn compare_place(address: &[Link<ActorId>], before: Option<&Reading>, after: &Re
     let old_values = before.map_or(&[][..], |before| &before.values);
     let was_shown = before.and_then(Reading::shown);
     let mut has_listed_shown = false;
+    let mut listed = Vec::new();
     for (dot, value) in after.values.iter().filter(|value| !old_values.contains(value)) {
+        let is_default = dot.is_some_and(|dot| dot.counter >= FIRST_DEFAULT);
+        // The creation of an array or a text has two atoms.
+        if listed.contains(&(value, is_default)) {
+            continue;
+        }
+        listed.push((value, is_default));
         let is_shown = after.shown() == Some(value);
         has_listed_shown |= is_shown;
         let old = if is_shown { was_shown.cloned() } else { before.and_then(|before| before.winner.clone()) };
-        let is_default = dot.is_some_and(|dot| dot.counter >= FIRST_DEFAULT);
         writes.push(Write {
             old,
             new: Some(value.clone()),

@@ -220,11 +220,12 @@ fn delete(
     let check =
         Check::of(key, options.claims, node)?.map(|check| (check, Review::of_deletion(document.json().to_value())));
     drop(document);
-    keys.write(key, &Write::RemoveKey)?;
-    keys.note(key, "del");
+    // The function reads the document, and may write to it, so it runs first.
     if let Some((check, review)) = check {
         check.run(&review, Some("deleted"), keys, node)?;
     }
+    keys.write(key, &Write::RemoveKey)?;
+    keys.note(key, "del");
     // The pull that follows confirms it.
     Ok(Pushed { answer: Vec::new(), bytes: Some(0) })
 }

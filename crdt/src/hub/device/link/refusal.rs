@@ -95,8 +95,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Lists the deletion as refused, and gets the document again.
     fn cancel_deletion(&mut self, reason: &str, link: &mut Link<C>) -> Result<(), Problem> {
         let id = self.durable.new_actor().map_err(SyncError::from)?;
-        let removal = RejectedChange { path: Vec::new(), old: None, new: None };
-        self.metadata.add_refused(RejectedEdit::refused(id, reason, vec![removal]));
+        self.metadata.add_refused(RejectedEdit::refused(id, reason, self.changes_of_deletion()));
         self.metadata.is_deleting = false;
         link.is_waiting = false;
         link.begin_rebase();

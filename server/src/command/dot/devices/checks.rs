@@ -110,13 +110,15 @@ impl<'c> Check<'c> {
 
 /// Returns what a function's result refuses, and why. A result that makes no sense is a failure, so that no edit is lost to it.
 fn refusal_in(result: &Reply) -> Result<Option<(Vec<Target<'_>>, String)>, &str> {
-    const USAGE: &str = "a check must return nothing, a reason, or {place, reason}; a place is a JSON pointer or the number of a change";
+    const USAGE: &str = "a check must return nothing, a reason, or a list of places and reasons; a place is a JSON pointer or the number of a change";
     let pairs = match result {
-        Reply::Null | Reply::Simple(_) | Reply::Integer(1) | Reply::Boolean(true) => return Ok(None),
+        // RESP2 has 1 for `true`.
+        Reply::Null | Reply::Integer(1) | Reply::Boolean(true) => return Ok(None),
+        Reply::Array(items) if items.is_empty() => return Ok(None),
         Reply::Error(why) => return Err(why),
         Reply::Boolean(false) => return Ok(Some((Vec::new(), "the edit is not allowed".to_owned()))),
         Reply::Bulk(reason) => return Ok(Some((Vec::new(), String::from_utf8_lossy(reason).into()))),
-        Reply::Array(items) if !items.is_empty() && items.len().is_multiple_of(2) => items.as_chunks().0,
+        Reply::Array(items) if items.len().is_multiple_of(2) => items.as_chunks().0,
         _ => return Err(USAGE),
     };
     let mut targets = Vec::new();
