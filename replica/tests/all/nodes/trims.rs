@@ -136,3 +136,24 @@ fn survivors_of_an_earlier_incarnation_stay_on_every_replica() {
         assert_eq!(Vec::from_iter(shown(&nodes, at).into_keys()), [CellId::score([7])]);
     }
 }
+
+#[test]
+fn concurrent_increment_does_not_bring_back_the_trimmed_part_of_a_counter() {
+    let procedures = Arc::new(Trims { is_bulk: true });
+    let mut nodes = Nodes::with_procedures(3, Settings::default(), procedures).with_prefix_removal();
+    let increment_alone = |nodes: &mut Nodes, by| {
+        nodes.up(&[2]);
+        nodes.send(2, write(Write::Increment(CellId::score([200]), by)));
+    };
+    nodes.send(0, put(CellKind::Score, 0..100, "1"));
+    increment_alone(&mut nodes, 2);
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(30);
+    increment_alone(&mut nodes, 3);
+    nodes.up(&[0, 1]);
+    let answers = nodes.send(0, write(Write::Call(vec![7].into())));
+    assert!(matches!(&answers[..], [(_, Answer::Written(it))] if it.said.0 == b"bulk"), "{answers:?}");
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(30);
+    assert_eq!(shown(&nodes, 0)[&CellId::score([200])], [b"3"]);
+}
