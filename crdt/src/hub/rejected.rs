@@ -4,6 +4,7 @@ use causal::ActorId;
 use serde_json::{Value, json};
 
 use crate::PathSegment;
+pub use crate::types::json::withdrawal::RejectedChange;
 
 /// Edits that a device has made, and that will never sync. The device keeps them until the app dismisses them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,11 +12,11 @@ use crate::PathSegment;
 pub struct RejectedEdit {
     /// The name by which it is dismissed, among those of its document.
     pub id: String,
-    /// Why it will never sync.
+    /// The event that keeps it from syncing.
     pub cause: RejectionCause,
     /// The reason, for people.
     pub reason: String,
-    /// What the edits had changed.
+    /// The places that the edits had changed.
     pub changes: Vec<RejectedChange>,
 }
 
@@ -38,18 +39,6 @@ impl RejectionCause {
             Self::Deleted => "deleted",
         }
     }
-}
-
-/// One place of a [`RejectedEdit`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RejectedChange {
-    /// The place, as it was on this device. The empty path stands for the whole document.
-    pub path: Vec<PathSegment>,
-    /// The value that the cluster had there, if that is known and there was one.
-    pub old: Option<Value>,
-    /// The value that the device had there. `None` stands for a removal.
-    pub new: Option<Value>,
 }
 
 pub(super) fn path_to_json(path: &[PathSegment]) -> Value {

@@ -11,16 +11,27 @@ use std::collections::BTreeMap;
 use causal::{ActorId, CausalContext};
 use serde_json::Value;
 
-use crate::hub::RejectedChange;
 use crate::kernel::repair::Link;
 use crate::types::json::Json;
 use crate::types::json::places::is_member;
-use crate::{DotStore as _, Edit, Error, State};
+use crate::{DotStore as _, Edit, Error, PathSegment, State};
 
 type Address = crate::kernel::repair::Address<ActorId>;
 type Dots = CausalContext<ActorId>;
 
-/// What a rebase must do differently.
+/// One place of a [`RejectedEdit`](crate::hub::RejectedEdit).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RejectedChange {
+    /// The place, as it was on this device. The empty path stands for the whole document.
+    pub path: Vec<PathSegment>,
+    /// The value that the cluster had there, if that is known and there was one.
+    pub old: Option<Value>,
+    /// The value that the device had there. `None` stands for a removal.
+    pub new: Option<Value>,
+}
+
+/// The exceptions that a rebase must make.
 #[derive(Default)]
 pub(crate) struct Withdrawal {
     /// The dots that only the device has, and that it must not write again.

@@ -138,11 +138,6 @@ fn has_claims(arguments: &Arguments<'_>) -> bool {
     arguments.len() >= 5 && ["CLAIMS", "CREATE"].iter().any(|word| arguments.is(arguments.len() - 2, word))
 }
 
-/// Returns whether a command is a push that calls a function.
-pub(crate) fn is_checked_push(command: &Command, arguments: &Arguments<'_>) -> bool {
-    has_claims(arguments) && command.name == "DOT.PUSH"
-}
-
 /// The outcome of a push.
 struct Pushed {
     answer: Vec<u8>,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Keys, Namespace, Operation, PartitionId, Read, Request, Write};
 
 use crate::command::direct;
-use crate::command::dot::devices::is_checked_push;
 use crate::command::execute::execute_resolved;
 use crate::command::limits::{check_cells, check_name, check_value};
 use crate::command::requests::conditional::{
@@ -60,7 +59,8 @@ pub(in crate::command) fn call_resolved(
 
     let is_script = key_spec == KeySpec::Scripted;
     // A script may use keys that it has not declared.
-    let runs_script = is_script || (node.is_standalone() && is_checked_push(command, arguments));
+    let is_checked_push = || command.name == "DOT.PUSH" && !node.buckets.checks_of(arguments.get(1)).is_empty();
+    let runs_script = is_script || (node.is_standalone() && is_checked_push());
     let may_leave_slot = !are_together || (runs_script && !node.slots.are_one());
     let is_cross_slot = may_leave_slot && node.is_standalone();
     if keys.len() > 1 && node.records_needs() {
