@@ -18,6 +18,7 @@ const SMALL_STD: [&str; 2] = ["-Zbuild-std=std,panic_abort", "-Zbuild-std-featur
 pub(crate) enum Build {
     /// Large modules that are quick to build.
     ForTests,
+    /// With the user's own toolchain if it has the target, and otherwise as `Smallest`.
     Optimized,
     /// With the pinned toolchain, and a standard library that is compiled for size.
     Smallest,
@@ -78,7 +79,7 @@ fn build_module(build: Build, name: &str, features: &str) -> Outcome {
     let mut cargo = cargo_for(build)?;
     cargo.args("build --quiet -p dotted-wasm --target-dir target/js".split(' '));
     cargo.args(["--target", TARGET, "--profile", profile, "--features", features]);
-    if build == Build::Smallest {
+    if build != Build::ForTests && !uses_own_toolchain(build) {
         cargo.args(SMALL_STD).env("RUSTC_BOOTSTRAP", "1");
     }
     let wasm_opt = if build == Build::ForTests { None } else { find_wasm_opt() };
