@@ -471,7 +471,8 @@ mod tests {
         let mut live = Cell::new();
         live.insert(current, entry);
         let cells = vec![(CellId::value(), CellState { live, ..CellState::default() })];
-        let theirs = KeyState { key: "k".into(), residual: Context::new(), cells, whole: true, events: Vec::new() };
+        let theirs =
+            KeyState { key: "k".into(), residual: Context::new().into(), cells, whole: true, events: Vec::new() };
 
         partition.repair(&mut txn, &theirs, &[replaced, current].into_iter().collect()).unwrap();
 
