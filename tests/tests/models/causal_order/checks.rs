@@ -60,7 +60,7 @@ fn pull_suffices(model: &CausalOrder, world: &World, from: usize, to: usize) -> 
     }
     // The exception: the sender has released an earlier need of the transfer, or a part of a held delta. The owner
     // then waits for a release of its own.
-    if (node.transfers[from].needs | node.held) & sender.released != 0 {
+    if (node.transfers[from].dependencies | node.held) & sender.released != 0 {
         return true;
     }
     let mut world = *world;
