@@ -1,23 +1,32 @@
 /** The entry point in Node: it loads the module at once, and adds file storage. */
 
 import { readFile } from "node:fs/promises";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 
 import { WebSocket } from "ws";
 
 import { Client } from "./client.js";
 import { Engine, init } from "./engine.js";
 
-/** A bundler for servers, such as webpack in Next.js, may replace a module's URL by the one under which browsers get it. */
-function readModule(url: URL, name: string): Promise<BufferSource> {
-  if (url.protocol === "file:") return readFile(url);
-  // An import of this built-in module would be rewritten by the bundler too.
-  const resolver = process.getBuiltinModule("node:module").createRequire(join(process.cwd(), "package.json"));
-  return readFile(resolver.resolve(`dotted-client/${name}`));
+/**
+ * Takes the modules and `ws` from the installed package. Webpack in Next.js replaces a module's URL by the one under which browsers
+ * get it, and the optional addon of `ws` by an empty object.
+ */
+function bypassBundler(): void {
+  // The bundler would rewrite an import of this built-in module too.
+  const { createRequire } = process.getBuiltinModule("node:module");
+  const installed = createRequire(join(process.cwd(), "package.json")).resolve("dotted-client/dotted.wasm");
+  Client.fallback = createRequire(installed)("ws") as typeof Client.fallback;
+  Engine.read = (_, name) => readFile(join(dirname(installed), name));
 }
 
 Client.fallback = WebSocket as unknown as typeof Client.fallback;
-Engine.read = readModule;
+Engine.read = (url) => readFile(url);
+try {
+  if (new URL("./dotted.wasm", import.meta.url).protocol !== "file:") bypassBundler();
+} catch {
+  // The package is not installed beside the bundle. A use of the module reports that.
+}
 // `DvvSet` works right after the import. A framework that renders on a server may bundle this file without the module, so only
 // a use of the module reports that it is missing.
 await init().catch(() => {});
