@@ -206,6 +206,8 @@ fn sentinel_and_multi_database_clients_go_on_when_either_of_two_servers_is_kille
         };
         assert_eq!(count(), format!("{} {}", 4 * dead + 1, 4 * dead + 2));
         nodes[dead].kill();
+        // An increment that is forwarded before that has an unknown outcome, and gets an error.
+        nodes[1 - dead].until_logged("lost the link to");
         assert_eq!(count(), format!("{} {}", 4 * dead + 3, 4 * dead + 4));
         drop(input);
         assert!(python.wait().unwrap().success());
