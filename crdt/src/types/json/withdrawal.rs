@@ -4,14 +4,17 @@
 //! a value must be neither lost nor doubled:
 //!
 //! - If a member inside the moved value is refused, the move stays, and the member is set back.
-//! - Otherwise the move is withdrawn at both ends, and the edits inside the value are written again at its source.
+//! - Otherwise the move is withdrawn at both ends, and the edits inside the value are written again where the node has it.
 
 use causal::{ActorId, CausalContext};
 use serde_json::Value;
 
 use crate::btree::BTreeMap;
+use crate::kernel::renaming::Derivation;
 use crate::kernel::repair::Link;
 use crate::types::json::Json;
+use crate::types::json::moves::graph::Moves;
+use crate::types::json::moves::notes::Stamp;
 use crate::types::json::places::is_member;
 use crate::{DotStore as _, Edit, Error, PathSegment, State};
 
@@ -46,31 +49,47 @@ pub(crate) struct Withdrawal {
 struct Move {
     source: Address,
     destination: Address,
+    /// The dots of the value at the source.
+    taken: Dots,
     is_unsent: bool,
 }
 
-/// The places that unsent moves have taken one value through, its source first.
-struct Route(Vec<Address>);
+/// The unsent moves of one value.
+struct Route {
+    /// The places that they have taken it through, its source first.
+    places: Vec<Address>,
+    /// Its places at the node, the same source first. There are more if another device has moved it too.
+    at_node: Vec<Address>,
+}
 
 impl Route {
-    fn all_unsent(moves: &[Move]) -> Vec<Self> {
+    fn all_unsent(moves: &[Move], theirs: &State<Json>) -> Vec<Self> {
+        let derivation = Derivation::of_actor_type().expect("a device's actors can derive names");
+        let moves_at_node = Moves::of(theirs, theirs.context(), derivation);
         let mut routes: Vec<Self> = Vec::new();
-        // The moves of one actor have ascending ids.
-        for Move { source, destination, .. } in moves.iter().filter(|it| it.is_unsent) {
+        for Move { source, destination, taken, .. } in moves.iter().filter(|it| it.is_unsent) {
             match routes.iter_mut().find(|route| route.destination() == source) {
-                Some(route) => route.0.push(destination.clone()),
-                None => routes.push(Self(vec![source.clone(), destination.clone()])),
+                Some(route) => route.places.push(destination.clone()),
+                None => routes.push(Self {
+                    places: vec![source.clone(), destination.clone()],
+                    at_node: moves_at_node.trail_of_value(source, taken.clone()),
+                }),
             }
         }
         routes
     }
 
-    fn source(&self) -> &Address {
-        &self.0[0]
+    fn place_at_node(&self) -> &Address {
+        &self.at_node[self.at_node.len() - 1]
     }
 
     fn destination(&self) -> &Address {
-        &self.0[self.0.len() - 1]
+        &self.places[self.places.len() - 1]
+    }
+
+    /// Returns whether the value has moved into the other one, or out of it.
+    fn is_inside(&self, other: &Self) -> bool {
+        self.places.iter().any(|place| is_within(place, &other.places))
     }
 }
 
@@ -88,16 +107,20 @@ impl Withdrawal {
         let news = ours.context().minus(theirs.context());
         let mut planner = Planner { ours, theirs, news, plan: Self::default() };
         let mut moves = planner.moves();
-        let mut routes = Route::all_unsent(&moves);
+        let mut routes = Route::all_unsent(&moves, theirs);
         let mut places = Vec::new();
         for address in refused {
             places.extend(planner.place_to_withdraw(address, &routes));
         }
         let mut withdrawn = Vec::new();
         loop {
-            if let Some(at) = routes.iter().position(|route| route.0.iter().any(|end| is_within(end, &places))) {
+            if let Some(at) = routes.iter().position(|route| route.places.iter().any(|it| is_within(it, &places))) {
                 let route = routes.swap_remove(at);
-                places.extend(route.0.iter().cloned());
+                places.extend(route.places.iter().cloned());
+                // If the move has won against another, the device has erased that one's copy, which must come back.
+                if ours.path_of(route.place_at_node()).is_none() {
+                    places.extend(route.at_node.iter().cloned());
+                }
                 withdrawn.push(route);
             } else if let Some(at) = moves.iter().position(|it| is_within(&it.destination, &places)) {
                 // The device may have edited the value before it knew of this move. Its notes there would repeat that.
@@ -106,9 +129,12 @@ impl Withdrawal {
                 break;
             }
         }
-        // With several, one value may have moved out of another. Writing the outer one again would then remove it.
-        if let [route] = &withdrawn[..] {
-            planner.keep_edits_of(route);
+        for route in &withdrawn {
+            // Writing an outer value again would remove the inner one that returns to it, or double the one that leaves.
+            let mut others = withdrawn.iter().filter(|other| other.places != route.places);
+            if !others.any(|other| other.is_inside(route) || route.is_inside(other)) {
+                planner.keep_edits_of(route);
+            }
         }
         let mut outermost: Vec<Address> = Vec::new();
         for place in crate::btree::collect(places.into_iter().map(|place| (place, ()))).into_keys() {
@@ -135,20 +161,22 @@ fn is_within(address: &[Link<ActorId>], places: &[Address]) -> bool {
 }
 
 impl Planner<'_> {
-    /// Returns the moves that the document remembers, by ascending id.
+    /// Returns the moves that the document remembers. Those of one value are in order of rank, since a rebase mixes their ids.
     fn moves(&self) -> Vec<Move> {
         let mut sources = BTreeMap::new();
         let mut arrivals = Vec::new();
         self.ours.each_open_place(&mut |address, place, _| {
             for (_, note) in place.departures().iter().filter(|(_, note)| !note.is_follower) {
-                sources.insert((note.stamp.id, note.stamp.key), address.to_vec());
+                sources.insert((note.stamp.id, note.stamp.key), (address.to_vec(), note.taken.clone()));
             }
             for (dot, note) in place.arrivals() {
-                arrivals.push(((note.stamp.id, note.stamp.key), (self.news.contains(dot), address.to_vec())));
+                let Stamp { id, rank, key } = note.stamp;
+                arrivals.push(((rank, id, key), (self.news.contains(dot), address.to_vec())));
             }
         });
-        let to_move = |(stamp, (is_unsent, destination))| {
-            Some(Move { source: sources.get(&stamp)?.clone(), destination, is_unsent })
+        let to_move = |((_, id, key), (is_unsent, destination))| {
+            let (source, taken) = sources.get(&(id, key))?.clone();
+            Some(Move { source, destination, taken, is_unsent })
         };
         crate::btree::collect(arrivals.into_iter()).into_iter().filter_map(to_move).collect()
     }
@@ -156,7 +184,7 @@ impl Planner<'_> {
     /// Returns the place whose dots must be withdrawn for a refusal, unless a correction is enough.
     fn place_to_withdraw(&mut self, address: &[Link<ActorId>], routes: &[Route]) -> Option<Address> {
         for route in routes {
-            let Some(end) = route.0.iter().find(|end| address.starts_with(end)) else { continue };
+            let Some(end) = route.places.iter().find(|end| address.starts_with(end)) else { continue };
             // The elements inside a moved value have new ids, so only its members can be found at both ends.
             let members: Address =
                 address[end.len()..].iter().take_while(|link| matches!(link, Link::Key(_))).cloned().collect();
@@ -177,10 +205,10 @@ impl Planner<'_> {
 
     /// Gives a member of a moved value what it has at the node, and returns whether that differs.
     fn set_back(&mut self, route: &Route, members: &[Link<ActorId>]) -> bool {
-        if self.theirs.path_of(route.source()).is_none() || self.ours.path_of(route.destination()).is_none() {
+        if self.theirs.path_of(route.place_at_node()).is_none() || self.ours.path_of(route.destination()).is_none() {
             return false;
         }
-        let [source, destination] = [route.source(), route.destination()].map(|end| [end, members].concat());
+        let [source, destination] = [route.place_at_node(), route.destination()].map(|end| [end, members].concat());
         if self.plan.corrections.iter().any(|(address, _)| *address == destination) {
             return true;
         }
@@ -197,10 +225,10 @@ impl Planner<'_> {
 
     /// Writes the edits inside a moved value again, at the place where it stays.
     fn keep_edits_of(&mut self, route: &Route) {
-        let old = shown_value(self.theirs, route.source());
+        let old = shown_value(self.theirs, route.place_at_node());
         let new = shown_value(self.ours, route.destination());
         if old.is_some() && new.is_some() && old != new {
-            self.plan.corrections.push((route.source().clone(), new));
+            self.plan.corrections.push((route.place_at_node().clone(), new));
         }
     }
 

@@ -168,6 +168,39 @@ fn refused_move_keeps_the_edits_inside_the_record() {
 }
 
 #[test]
+fn refusal_of_several_moves_keeps_the_edits_inside_each_record() {
+    let (mut node, mut phone) = board();
+    node.check = Some(|review| check(review).and(Some(review.refuse(&[Target::Pointer("/vault")], "no"))));
+    for title in ["Bank", "Roof"] {
+        drag(&mut phone, "todo.0", "vault.0");
+        set(&mut phone, "vault.0.title", title);
+    }
+    let (value, _) = outcome(&mut node, &mut phone);
+    assert_eq!([&value["todo"][0]["title"], &value["todo"][1]["title"]], ["Bank", "Roof"]);
+    assert_eq!(value["vault"], json!([]));
+}
+
+#[test]
+fn edits_inside_a_refused_move_go_to_where_another_device_has_moved_the_record() {
+    let (mut node, mut phone) = board();
+    let mut other = device(2);
+    node.sync(&mut other);
+    drag(&mut other, "todo.0", "done.0");
+    node.sync(&mut other);
+    // Two moves outrank one.
+    drag(&mut phone, "todo.0", "done.0");
+    drag(&mut phone, "done.0", "vault.0");
+    set(&mut phone, "vault.0.title", "Bank");
+    node.check = Some(|review| {
+        let enters_vault = review.changes().as_array()?.iter().any(|it| it["path"][0] == "vault");
+        enters_vault.then(|| review.refuse(&[Target::Pointer("/vault")], "no"))
+    });
+    let (value, _) = outcome(&mut node, &mut phone);
+    assert_eq!(value["done"], json!([{"id": 1, "approved": false, "title": "Bank"}]));
+    assert_eq!((&value["todo"], &value["vault"]), (&json!([card(2)]), &json!([])));
+}
+
+#[test]
 fn refused_edit_inside_a_record_keeps_its_move() {
     let (mut node, mut phone) = board();
     drag(&mut phone, "todo.0", "done.0");

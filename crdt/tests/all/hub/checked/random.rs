@@ -215,6 +215,17 @@ fn run(seed: u64) {
             "{text} shows {times} times"
         );
     }
+    // The function would hide a card's loss, because it refuses every removal.
+    for (at, user) in users.iter().enumerate() {
+        for refusal in user.device.rejected() {
+            if let [change] = &refusal.changes[..]
+                && let (Some(old), None) = (&change.old, &change.new)
+                && let Some(id) = old["id"].as_u64()
+            {
+                assert!(expected.removed.contains(&(at, id)), "the device of {at} has removed card {id} by itself");
+            }
+        }
+    }
     for ((user, _), (text, card)) in &expected.forbidden {
         assert!(listed[*user].contains(text) || is_replaced(*user, card), "{text} is not listed");
     }
@@ -223,4 +234,10 @@ fn run(seed: u64) {
 #[test]
 fn forbidden_edits_are_listed_and_all_others_arrive_once() {
     seeds::range(500).for_each(run);
+}
+
+/// In each, a card has moved several times before an earlier refusal, whose rebase has renamed the moves.
+#[test]
+fn edits_of_a_card_arrive_whatever_the_order_of_the_ids_of_its_moves() {
+    [245, 314].into_iter().for_each(run);
 }
