@@ -237,6 +237,7 @@ fn rare_runs_that_once_lost_an_edit_hold() {
     for seed in [36, 454, 599, 1152, 1197, 1659, 2200, 2214, 2615, 2905, 2995, 3320, 4278] {
         Model::new(seed, Edits::All).run(&mut Devices::new(seed));
     }
+    Model::new(22, Edits::Keyed).run(&mut Devices::new(22));
 }
 
 #[test]

@@ -215,7 +215,7 @@ pub(crate) struct Model {
     rewritten: BTreeSet<String>,
     /// The records among the values of resolved conflicts. Two of them may have become one.
     chosen: BTreeSet<u32>,
-    /// The removed records that were restored. They come back with all that concurrent sets have written in them.
+    /// The removed records that were restored or kept. They may come back with all that was written in them.
     restored: BTreeSet<u32>,
     resolved: BTreeSet<String>,
     /// Whether a user has restored a conflict that had only the edits of a removed record.
@@ -475,8 +475,11 @@ impl Model {
             self.chosen.extend(records);
             let ids = values.iter().filter_map(Value::as_u64).filter(|_| path.last() == Some(&"id".segment()));
             self.chosen.extend(ids.map(|id| id as u32));
-            if *choice > 0 && values[0].is_null() {
+            // The removal wins in an array. A record that has moved to a member wins, and is the first value.
+            if !values[*choice].is_null() && values.contains(&Value::Null) {
                 self.restored.extend(listed.iter().filter_map(|it| self.records.get(it)));
+            }
+            if *choice > 0 && values[0].is_null() {
                 self.has_restored_fragment |= values[*choice].is_object() && values[*choice]["id"].is_null();
             }
             // Another conflict may list them too, and another writer may resolve that.
