@@ -19,12 +19,13 @@ const SHORT_WRITE: Mutant = Mutant {
     replacement: "Applied { changed: 0,",
     args: GUARANTEES,
 };
+/// The server submits only writes and batches, so only the simulator reaches this guard of the library.
 const SHORT_READ: Mutant = Mutant {
     name: "route: the brief of a read has an empty value",
     file: "replica/src/core/coordinate/read.rs",
     guard: "Brief::of_value(kind, bytes,",
     replacement: "Brief::of_value(kind, bytes.map(|_| Vec::new()),",
-    args: ROUTES,
+    args: THREE,
 };
 const BUNDLE: Mutant = Mutant {
     name: "route: a bundle negates the result of an increment",
@@ -57,7 +58,6 @@ pub(super) const RULES: &[Mutant] = &[
     // The tests of `replica` and the simulator must notice them too.
     Mutant { args: NODES, ..DIRECT },
     Mutant { args: NODES, ..SHORT_WRITE },
-    Mutant { args: THREE, ..SHORT_READ },
     Mutant { args: NODES, ..BUNDLE },
     Mutant { args: NODES, ..LOG },
 ];
