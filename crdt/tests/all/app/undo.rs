@@ -127,3 +127,20 @@ fn a_cursor_does_not_follow_text_that_was_typed_behind_its_removed_neighbour() {
     note.edit(|note| note.remove(0..2)).and(note.edit(|note| note.remove(1..3))).unwrap();
     assert_eq!((note.to_string(), note.index_of(&cursor)), ("yd".to_owned(), Some(0)));
 }
+
+#[test]
+fn redo_of_an_increment_adds_to_an_earlier_assignment_but_not_to_a_later_one() {
+    let [mut ann, mut bob] = [(); 2].map(|()| Durable::<crdt::Num, _>::in_memory());
+    ann.edit(|number| number.set(10)).unwrap();
+    ann.edit(|number| number.add(5)).unwrap();
+    ann.undo().unwrap();
+    ann.redo().unwrap();
+    assert_eq!(ann.value(), Some(15));
+
+    ann.undo().unwrap();
+    sync(&mut ann, &mut bob).unwrap();
+    bob.edit(|number| number.set(20)).unwrap();
+    sync(&mut ann, &mut bob).unwrap();
+    ann.redo().unwrap();
+    assert_eq!(ann.value(), Some(20));
+}
