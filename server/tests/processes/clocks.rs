@@ -5,6 +5,7 @@
 use std::path::Path;
 use std::time::Instant;
 
+use crate::device_sync::until;
 use crate::support::{Process, compile_library, dotted, three_nodes, until_synced, values_of};
 
 const LIBRARY: &str = r#"
@@ -72,7 +73,8 @@ fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
     until_synced(&[&a, &b, &c]);
     assert_right_times(&[&a, &b, &c], "started-ahead", began);
     health_says(&a, "the clock of c is 7200 s ahead");
-    assert!(String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).contains("the clock of c"));
+    // The task that tells `doctor` runs once a second.
+    until(|| String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).contains("the clock of c"));
     shift(data, 0);
     health_says(&c, "good");
 
