@@ -6,6 +6,7 @@ import type { Draft } from "./draft.js";
 import type { Json } from "./engine.js";
 import type { AnyPath } from "./paths.js";
 import { Place } from "./place.js";
+import { type Splice, applied, difference, transformed } from "./splices.js";
 
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
@@ -14,13 +15,6 @@ export interface BindingOptions {
   onError?: (error: unknown) => void;
   /** @internal Whether the path is to be taken as it is given, and not to follow its record, for now. */
   isLiteral?: () => boolean;
-}
-
-/** The replacement of a range, in UTF-16 code units. */
-export interface Splice {
-  index: number;
-  removed: number;
-  inserted: string;
 }
 
 /** Another user's selection. */
@@ -42,18 +36,6 @@ export interface Editor {
 /** The least time between two updates of this user's caret, and of the others'. */
 const PRESENCE_MS = 80;
 const CARETS_MS = 16;
-const LOW_SURROGATE = /[\udc00-\udfff]/;
-
-/** Returns the one splice that turns a text into another. If several do, it ends at `caret` in the new text. */
-export function difference(before: string, after: string, caret = 0): Splice {
-  let [start, end] = [0, 0];
-  const shorter = Math.min(before.length, after.length);
-  while (end < Math.min(shorter, after.length - caret) && before[before.length - 1 - end] === after[after.length - 1 - end]) end += 1;
-  if (end > 0 && LOW_SURROGATE.test(after[after.length - end]!)) end -= 1;
-  while (start < shorter - end && before[start] === after[start]) start += 1;
-  if (start > 0 && LOW_SURROGATE.test(before[start] ?? "")) start -= 1;
-  return { index: start, removed: before.length - start - end, inserted: after.slice(start, after.length - end) };
-}
 
 /** Sets some members of a document's presence, and keeps the others. A member that is `undefined` is removed. */
 export function mergePresence(document: Document, members: object): Promise<void> {
@@ -80,6 +62,13 @@ export function tint({ color }: Caret): string {
   return `color-mix(in srgb, ${color} 25%, transparent)`;
 }
 
+/** An edit that the editor shows, and that the document has not made yet. */
+interface Pending {
+  /** The text before the edit, with the changes that the editor has got since. */
+  base: string;
+  splices: Splice[];
+}
+
 let lastGroup = 0;
 
 /** Keeps an editor and a text equal, and exchanges carets through the member `caret` of the presence. */
@@ -92,6 +81,8 @@ export class Binding {
   /** Whether the editor waits to be compared with the whole text. */
   #isStale = false;
   #isClosed = false;
+  /** The edit that waits while the document loads again, or makes an earlier change. Later keystrokes join it. */
+  #pending?: Pending;
   /** The undo group, whether it inserts, and the index at which a keystroke continues it. */
   #group = { name: "", inserts: true, index: -1 };
 
@@ -119,14 +110,31 @@ export class Binding {
     const continues = isKeystroke && inserts === this.#group.inserts && ends.includes(this.#group.index);
     const name = continues || joins ? this.#group.name : `binding ${++lastGroup}`;
     this.#group = { name, inserts, index: isKeystroke ? first.index + first.inserted.length : -1 };
-    const { path, name: scope } = this.#place;
-    const change = (draft: Draft): void => {
-      if (!path) throw new Error("the record of this text is gone");
-      splices.forEach((it) => draft.splice(path, it.index, it.removed, it.inserted));
-    };
-    this.#as("edit", () => this.document.edit(change, { group: name, scope, origin: this }));
+    if (this.#pending) this.#pending.splices.push(...splices);
+    else this.#submit(splices, name);
     this.#whileOpen(() => this.#place.noteText());
     this.#showCarets();
+  }
+
+  #submit(splices: Splice[], group: string): void {
+    const edit: Pending = { base: "", splices: [...splices] };
+    let isOver = false;
+    const end = (): void => {
+      isOver = true;
+      if (this.#pending === edit) this.#pending = undefined;
+    };
+    const change = (draft: Draft): void => {
+      if (this.#pending === edit) this.#compare();
+      end();
+      const { path } = this.#place;
+      if (!path) throw new Error("the record of this text is gone");
+      edit.splices.forEach((it) => draft.splice(path, it.index, it.removed, it.inserted));
+    };
+    const options = { group, scope: this.#place.name, origin: this, hasFreshIndexes: true };
+    this.#as("edit", () => this.document.edit(change, options).finally(end));
+    if (isOver || this.document.isClosed) return;
+    edit.base = this.#text();
+    this.#pending = edit;
   }
 
   revert(operation: "undo" | "redo"): void {
@@ -151,14 +159,34 @@ export class Binding {
     queueMicrotask(() => {
       this.#isStale = false;
       this.#whileOpen(() => {
-        if (this.options.isLiteral?.()) this.#place.reset();
-        else this.#place.find();
-        const text = this.#place.path && this.document.get(this.#place.path);
-        const splice = difference(this.editor.text(), typeof text === "string" ? text : "");
-        if (splice.removed > 0 || splice.inserted) this.editor.splice(splice, false);
+        this.#compare();
         this.#showCarets();
       });
     });
+  }
+
+  #text(): string {
+    const text = this.#place.path && this.document.get(this.#place.path);
+    return typeof text === "string" ? text : "";
+  }
+
+  /** Finds the text again, and gives the editor what differs. */
+  #compare(): void {
+    if (this.options.isLiteral?.()) this.#place.reset();
+    else this.#place.find();
+    const splice = difference(this.#pending?.base ?? this.editor.text(), this.#text());
+    if (splice.removed > 0 || splice.inserted) this.#show(splice, false);
+  }
+
+  /** Applies a change of the document to the editor, around the pending edit. */
+  #show(splice: Splice, isUndo: boolean): void {
+    const pending = this.#pending;
+    let forEditor = [splice];
+    if (pending) {
+      pending.base = applied(pending.base, splice);
+      [pending.splices, forEditor] = transformed(pending.splices, forEditor);
+    }
+    if (!this.#isClosed) forEditor.forEach((it) => this.editor.splice(it, isUndo));
   }
 
   close(): void {
@@ -189,7 +217,7 @@ export class Binding {
     if (isOwn || this.#isStale) return;
     const splice = { index: change.index, removed: change.removed.length, inserted: change.inserted };
     if (splice.index < this.#group.index) this.#group.index += splice.inserted.length - splice.removed;
-    this.editor.splice(splice, this.#doing === "undo");
+    this.#show(splice, this.#doing === "undo");
     this.#showCarets();
   }
 

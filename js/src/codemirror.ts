@@ -3,9 +3,10 @@
 import { Annotation, EditorState, type Extension, Prec, StateEffect, StateField, Transaction } from "@codemirror/state";
 import { Decoration, type DecorationSet, EditorView, ViewPlugin, type ViewUpdate, WidgetType, keymap } from "@codemirror/view";
 
-import { Binding, type BindingOptions, type Caret, type Editor, type Splice, caretElement, tint } from "./binding.js";
+import { Binding, type BindingOptions, type Caret, type Editor, caretElement, tint } from "./binding.js";
 import type { Document } from "./document.js";
 import type { Path, PathOf, PathTo } from "./paths.js";
+import type { Splice } from "./splices.js";
 
 export type { BindingOptions } from "./binding.js";
 

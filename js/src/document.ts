@@ -68,6 +68,8 @@ export interface EditOptions {
   undo?: boolean;
   /** Any value. The edit's changes carry it, so that a view can skip its own. */
   origin?: unknown;
+  /** @internal Whether the function takes its indexes from the document as it is when the function runs. */
+  hasFreshIndexes?: boolean;
 }
 
 export interface ConflictOptions {
@@ -308,7 +310,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * as it was before the edit. If storing fails, all edits that are not stored are reverted and rejected, and none is uploaded.
    */
   edit(change: (draft: Draft<T>) => void, options?: EditOptions): Promise<void> {
-    const [group, scope, isReverted] = [options?.group, options?.scope, this.#isStale];
+    const [group, scope] = [options?.group, options?.scope];
+    const isReverted = this.#isStale && !options?.hasFreshIndexes;
     const canUndo = options?.undo !== false;
     const edit = (): Response<unknown> => {
       const steps = record(change, isReverted);

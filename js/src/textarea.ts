@@ -1,35 +1,18 @@
 /** The binding for a textarea. */
 
-import { Binding, type BindingOptions, type Caret, type Editor, type Splice, caretElement, difference, tint } from "./binding.js";
+import { Binding, type BindingOptions, type Caret, type Editor, caretElement, tint } from "./binding.js";
 import type { Document } from "./document.js";
 import type { Path, PathOf, PathTo } from "./paths.js";
+import { type Range, type Splice, applied, difference, moved, remains } from "./splices.js";
 
 export type { BindingOptions } from "./binding.js";
 
 /** The properties that decide where a character appears. */
 const LAYOUT = /^(font|padding|letter-spacing|word-|line-height|text-(align|indent|transform|wrap)|tab-size|white-space|overflow-wrap|direction)/;
 
-type Range = [start: number, end: number];
-
 /** A textarea would drop a carriage return, so it shows a symbol of the same length. */
 function shown(text: string): string {
   return text.replaceAll("\r", "␍");
-}
-
-function applied(text: string, { index, removed, inserted }: Splice): string {
-  return text.slice(0, index) + inserted + text.slice(index + removed);
-}
-
-/** Returns an index after a splice. Text that is inserted at the index comes after it. */
-function moved(at: number, { index, removed, inserted }: Splice): number {
-  return at <= index ? at : Math.max(at - removed, index) + inserted.length;
-}
-
-/** Returns what a splice leaves of a range. */
-function remains([start, end]: Range, { index, removed, inserted }: Splice): Range[] {
-  const shift = inserted.length - removed;
-  const parts: Range[] = [[start, Math.min(end, index)], [Math.max(start, index + removed) + shift, end + shift]];
-  return parts.filter(([from, to]) => from < to);
 }
 
 /** Draws carets on a transparent copy of the text that lies over the textarea. */

@@ -6,8 +6,9 @@ import { setTimeout } from "node:timers/promises";
 
 import { Client, applyChanges, inMemory } from "dotted-client";
 
-import { difference } from "../dist/binding.js";
+import { Binding } from "../dist/binding.js";
 import { valueAt } from "../dist/changes.js";
+import { applied, difference, moved, transformed } from "../dist/splices.js";
 
 const clients = [];
 after(() => Promise.all(clients.map((client) => client.close())));
@@ -190,6 +191,83 @@ test("the difference of two texts ends at the caret and splits no character", ()
   assert.deepEqual(difference("aaa", "aa", 1), { index: 1, removed: 1, inserted: "" });
   assert.deepEqual(difference("😀", "😁"), { index: 0, removed: 2, inserted: "😁" });
   assert.deepEqual(difference("\u{1f600}", "\u{1fa00}"), { index: 0, removed: 2, inserted: "\u{1fa00}" });
+});
+
+test("concurrent splices give one text in either order, with all that was inserted", () => {
+  const random = seeded(1);
+  for (let run = 0; run < 5_000; run += 1) {
+    const base = "abcdef".slice(random(6));
+    const [ours, theirs] = ["XYZ", "123"].map((letters) => {
+      let text = base;
+      return [...letters.slice(random(3))].map((letter) => {
+        const index = random(text.length + 1);
+        const splice = { index, removed: random(text.length - index + 1), inserted: letter.repeat(random(3)) };
+        text = applied(text, splice);
+        return splice;
+      });
+    });
+    const [oursLater, theirsLater] = transformed(ours, theirs);
+    const merged = [...ours, ...theirsLater].reduce(applied, base);
+    assert.equal([...theirs, ...oursLater].reduce(applied, base), merged);
+    assert.equal(merged.replace(/[^XYZ]/g, ""), ours.reduce(applied, base).replace(/[^XYZ]/g, ""));
+    assert.equal(merged.replace(/\D/g, ""), theirs.reduce(applied, base).replace(/\D/g, ""));
+  }
+});
+
+/** An editor without a page, whose user types at one caret. */
+function bound(document, caret) {
+  const editor = { shown: document.value, errors: [], text: () => editor.shown, selection: () => ({ anchor: caret, head: caret }), showCarets() {} };
+  editor.splice = (splice) => {
+    editor.shown = applied(editor.shown, splice);
+    caret = moved(caret, splice);
+  };
+  const binding = new Binding(document, [], editor, { onError: (error) => editor.errors.push(error.message) });
+  editor.type = (inserted) => {
+    const splice = { index: caret, removed: 0, inserted };
+    editor.splice(splice);
+    caret += inserted.length;
+    binding.edit([splice]);
+  };
+  return editor;
+}
+
+test("keystrokes keep their places while their edits wait for the storage, and others type on both sides", async () => {
+  const [random, guards] = [seeded(7), {}];
+  const documents = [(await open("waiting", { storage: guarded(guards) }))[0], (await open("waiting"))[0], (await open("waiting"))[0]];
+  await documents[0].edit((draft) => draft.setText([], "[][][]"));
+  await until(() => documents.every((document) => document.value === "[][][]"));
+  guards.write = () => setTimeout(random(5));
+  const editors = documents.map((document, user) => bound(document, [3, 1, 5][user]));
+  const typed = "abcdefghij".repeat(20);
+  for (const key of typed) {
+    // Like a migration, this holds back the later edits until its turn.
+    if (random(10) === 0) void documents[0].dismissRejected("none");
+    editors.forEach((editor) => editor.type(key));
+    await setTimeout(random(2));
+  }
+  await Promise.all(documents.map((document) => document.synced()));
+  await until(() => documents.every((document) => document.value === documents[0].value));
+  const expected = `[${typed}]`.repeat(3);
+  assert.deepEqual([documents[0].value, ...editors.map((editor) => editor.shown)], Array(4).fill(expected));
+});
+
+test("a keystroke is kept while the document loads again", async () => {
+  const guards = {};
+  const [document] = await open("loading", { storage: guarded(guards), online: false });
+  await document.edit((draft) => draft.setText([], "ab"));
+  const editor = bound(document, 1);
+  guards.write = () => {
+    guards.write = undefined;
+    guards.read = () => {
+      guards.read = undefined;
+      editor.type("kept");
+    };
+    throw new Error("the disk fails");
+  };
+  editor.type("XX");
+  await until(() => editor.errors.length > 0 && document.saved !== "saving" && editor.shown === document.value);
+  await until(() => document.value !== "ab");
+  assert.deepEqual([document.value, editor.shown, editor.errors], ["akeptb", "akeptb", ["the disk fails"]]);
 });
 
 test("a card moves to another column by its id, and keeps what is typed in it meanwhile", async () => {
