@@ -1,5 +1,5 @@
 //! Users, passwords and permissions, in the syntax of Redis ACLs. A node has the cluster's users and its own, in
-//! [layers].
+//! layers.
 //!
 //! A session holds its [`User`]. One atomic load shows whether the user is unrestricted; only other users' commands are
 //! checked against their [`Rights`]. A script or transaction that executes on another node carries the rights as text,

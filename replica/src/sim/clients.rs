@@ -31,7 +31,7 @@ pub trait Clients {
         Arc::new(NoProcedures)
     }
 
-    /// Returns the prefixes of the keys that have a [change feed](Core::set_feeds).
+    /// Returns the prefixes of the keys that have a [change feed](crate::Core::set_feeds).
     fn feeds(&self) -> Vec<Vec<u8>> {
         Vec::new()
     }

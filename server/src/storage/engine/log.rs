@@ -12,9 +12,6 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
-
 use crate::cold;
 use crate::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::high_water::Ledger;
@@ -40,11 +37,19 @@ const AHEAD_BYTES: u64 = 512 * 1024;
 const DRAFT: &str = "next-segment";
 
 /// Allocates blocks without changing the file's length. Fails only if there is no room.
+#[cfg(target_os = "linux")]
 fn allocate_ahead(file: &File, from: u64, bytes: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, from, bytes) {
+    use rustix::io::Errno;
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, from, bytes) {
         Err(why @ (Errno::NOSPC | Errno::DQUOT)) => Err(why.into()),
         _ => Ok(()),
     }
+}
+
+/// Elsewhere `fallocate` would lengthen the file, so a full disk has only the reserve.
+#[cfg(not(target_os = "linux"))]
+fn allocate_ahead(_file: &File, _from: u64, _bytes: u64) -> io::Result<()> {
+    Ok(())
 }
 
 /// One file of the log.
