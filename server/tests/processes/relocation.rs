@@ -1,4 +1,5 @@
 //! A busy connection moves to an active worker, and keeps its state.
+#![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,6 @@ fn wake_ups(node: &Process) -> BTreeMap<String, u64> {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn lightly_loaded_node_serves_its_busy_connections_on_one_worker_and_each_keeps_its_state() {
     const ROUNDS: u64 = 100;
     let node = in_memory(&["--workers", "4"]);
