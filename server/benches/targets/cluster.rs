@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::load::Load;
-use crate::servers::{connect, dotted, redis, wait_for};
+use crate::servers::{connect, dotted, rank_among_owners, redis, wait_for, words};
 use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
 /// Target ratio of the p99 while a node periodically stalls for 100 ms to the p99 of a healthy cluster.
@@ -44,7 +44,9 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     if chosen.has("stalled-p99-ratio") {
         // Otherwise the healthy baseline would include background work left by the load.
         nodes.iter().for_each(|node| wait_until_quiet(node.0.id()));
-        stalled(a.0.id(), port_b);
+        let mut ranked = [0, 1, 2];
+        ranked.sort_by_cached_key(|at| rank_among_owners(ports[*at]));
+        stalled(nodes[ranked[1]].0.id(), ports[ranked[2]]);
     }
     let [first, second] = [REDIS_PORT + 1, REDIS_PORT + 2].map(|port| {
         let replica = start_redis(port);
@@ -62,24 +64,15 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     }
 }
 
-/// Measures one client of a healthy node while another node is stopped for 100 ms in every 400. The client reads all
-/// keys, and writes those that healthy nodes coordinate.
+/// Measures one client of a healthy node while another node is stopped for 100 ms in every 400. Neither is the coordinator,
+/// whose failure `failover` measures.
 fn stalled(stalls: u32, port: u16) {
     let mut client = connect(port);
-    // The coordinator is first in the preference list.
-    let mut keys = Vec::new();
-    for n in 0..2_000 {
-        let key = format!("stall{n}");
-        let explained = client.run(&format!("DOT.EXPLAIN {key}"));
-        let coordinator = explained.lines().skip_while(|word| *word != "preference-list").nth(1);
-        keys.push((key, coordinator.is_some_and(|node| node != "a")));
-    }
     let mut p99 = |name: &str| {
         let start = Instant::now();
         let mut times = Vec::new();
-        for (key, is_written) in keys.iter().cycle() {
-            let write = is_written.then(|| vec!["SET".to_owned(), key.clone(), "v".to_owned()]);
-            for command in write.into_iter().chain([vec!["GET".to_owned(), key.clone()]]) {
+        for n in (0..2_000).cycle() {
+            for command in [words(&format!("SET stall{n} v")), words(&format!("GET stall{n}"))] {
                 let asked = Instant::now();
                 client.call(&command);
                 times.push(asked.elapsed());

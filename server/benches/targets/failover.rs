@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::resp_client::Client;
-use crate::servers::{Server, connect, dotted, redis, wait_for, words};
+use crate::servers::{Server, connect, dotted, rank_among_owners, redis, wait_for, words};
 use crate::{Filter, REDIS_PORT, verdict};
 
 const KEYS: u32 = 100_000;
@@ -142,11 +142,15 @@ fn join(data: &Path, peer: &str) -> Node {
     dotted(data, &["--durability", "interval", "--join", peer])
 }
 
+/// Lets the event happen to the node that coordinates all keys, as it does to the primary of Redis.
 fn on_dotted<T>(directory: &Path, event: impl FnOnce(&Node) -> T) -> Outcome {
-    let (_a, port, peer) = dotted(&directory.join("a"), &["--durability", "interval"]);
-    let [b, c] = ["b", "c"].map(|name| join(&directory.join(name), &peer));
-    connect(port).until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
-    measure(&Entry::Nodes([port, b.1]), || event(&c))
+    let a = dotted(&directory.join("a"), &["--durability", "interval"]);
+    let [b, c] = ["b", "c"].map(|name| join(&directory.join(name), &a.2));
+    let mut nodes = [a, b, c];
+    connect(nodes[0].1).until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+    nodes.sort_by_cached_key(|(_, port, _)| rank_among_owners(*port));
+    let [coordinator, second, third] = &nodes;
+    measure(&Entry::Nodes([second.1, third.1]), || event(coordinator))
 }
 
 fn on_sentinel(directory: &Path, fail: fn(&Server)) -> Outcome {

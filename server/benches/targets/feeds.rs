@@ -71,9 +71,9 @@ fn instructions(directory: &Path, feed: Option<&str>, commands: usize) -> u64 {
     profile.lines().find_map(|line| line.strip_prefix("summary: ")?.parse().ok()).expect("a summary")
 }
 
-/// Reads ten changes from a small and a large bucket on three nodes, and then waits for more.
+/// Reads ten changes from a small and a large bucket on three nodes with spread keys, and then waits for more.
 fn reads(directory: &Path) {
-    let (first, port, peer) = dotted(&directory.join("0"), &["--durability", "interval"]);
+    let (first, port, peer) = dotted(&directory.join("0"), &["--durability", "interval", "--spread-keys"]);
     let others = ["1", "2"].map(|name| dotted(&directory.join(name), &["--durability", "interval", "--join", &peer]).0);
     let mut client = connect(port);
     client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);

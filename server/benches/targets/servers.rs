@@ -79,6 +79,15 @@ pub(crate) fn wait_for(port: u16, wanted: &str) {
     }
 }
 
+/// Returns a node's position among the owners of the default slot, once all keys are in that. The coordinator's is 0.
+pub(crate) fn rank_among_owners(port: u16) -> usize {
+    let mut client = connect(port);
+    let name = client.info("node");
+    let explained = client.until("DOT.EXPLAIN key", |explained| explained.starts_with("slot\n0\n"));
+    let mut owners = explained.lines().skip_while(|word| *word != "preference-list").skip(1);
+    owners.position(|owner| owner == name).expect("it is an owner")
+}
+
 /// Returns the CPU time that the process has used.
 pub(crate) fn cpu_seconds(process: u32) -> f64 {
     const TICKS_PER_SECOND: f64 = 100.0;
