@@ -60,7 +60,7 @@ pub(super) fn revert<A: Actor>(
     let (ours, theirs): (Vec<_>, Vec<_>) = place.everything().filter(is_set).partition(|(dot, _)| own.contains(dot));
     let ours: Vec<(Dot<A>, Vec<Seen<A>>)> =
         ours.into_iter().map(|(dot, it)| (dot.clone(), it.seen().to_vec())).collect();
-    // The undo of an increment leaves the earlier assignments, and its reset stays until a later one replaces it.
+    // The undo of an increment leaves the earlier assignments. Its reset stays until an assignment that has seen it replaces it.
     let redoes_increment = !renames.is_undo
         && !added.iter().chain(removed.iter()).any(|it| is_set(&it))
         && place.everything().any(|(dot, _)| own.contains(dot));

@@ -5,6 +5,7 @@
 //!
 //! - If a member inside the moved value is refused, the move stays, and the member is set back.
 //! - Otherwise the move is withdrawn at both ends, and the edits inside the value are written again where the node has it.
+//!   If two withdrawn moves share a place, those edits are only listed.
 
 use causal::{ActorId, CausalContext};
 use serde_json::Value;
@@ -13,7 +14,7 @@ use crate::btree::BTreeMap;
 use crate::kernel::renaming::Derivation;
 use crate::kernel::repair::Link;
 use crate::types::json::Json;
-use crate::types::json::moves::graph::Moves;
+use crate::types::json::moves::graph::{Moves, overlaps};
 use crate::types::json::moves::notes::Stamp;
 use crate::types::json::places::is_member;
 use crate::{DotStore as _, Edit, Error, PathSegment, State};
@@ -51,6 +52,8 @@ struct Move {
     destination: Address,
     /// The dots of the value at the source.
     taken: Dots,
+    /// Their names at the destination.
+    copies: Dots,
     is_unsent: bool,
 }
 
@@ -60,19 +63,26 @@ struct Route {
     places: Vec<Address>,
     /// Its places at the node, the same source first. There are more if another device has moved it too.
     at_node: Vec<Address>,
+    /// Its dots at the last of its places.
+    dots: Dots,
 }
 
 impl Route {
     fn all_unsent(moves: &[Move], theirs: &State<Json>) -> Vec<Self> {
-        let derivation = Derivation::of_actor_type().expect("a device's actors can derive names");
-        let moves_at_node = Moves::of(theirs, theirs.context(), derivation);
+        let moves_at_node = Moves::of(theirs, theirs.context(), derivation());
         let mut routes: Vec<Self> = Vec::new();
-        for Move { source, destination, taken, .. } in moves.iter().filter(|it| it.is_unsent) {
-            match routes.iter_mut().find(|route| route.destination() == source) {
-                Some(route) => route.places.push(destination.clone()),
+        for Move { source, destination, taken, copies, .. } in moves.iter().filter(|it| it.is_unsent) {
+            // Several values may pass through one member.
+            let is_same_value = |route: &Self| !is_member(source) || overlaps(&route.dots, taken);
+            match routes.iter_mut().find(|route| route.destination() == source && is_same_value(route)) {
+                Some(route) => {
+                    route.places.push(destination.clone());
+                    route.dots = copies.clone();
+                }
                 None => routes.push(Self {
                     places: vec![source.clone(), destination.clone()],
                     at_node: moves_at_node.trail_of_value(source, taken.clone()),
+                    dots: copies.clone(),
                 }),
             }
         }
@@ -87,7 +97,7 @@ impl Route {
         &self.places[self.places.len() - 1]
     }
 
-    /// Returns whether the value has moved into the other one, or out of it.
+    /// Returns whether the value has been inside the other one, or at one of its places.
     fn is_inside(&self, other: &Self) -> bool {
         self.places.iter().any(|place| is_within(place, &other.places))
     }
@@ -118,13 +128,19 @@ impl Withdrawal {
                 let route = routes.swap_remove(at);
                 places.extend(route.places.iter().cloned());
                 // If the move has won against another, the device has erased that one's copy, which must come back.
-                if ours.path_of(route.place_at_node()).is_none() {
-                    places.extend(route.at_node.iter().cloned());
+                if planner.has_erased(route.place_at_node()) {
+                    // A member that it has only passed through may hold another value.
+                    places.extend(route.at_node.iter().filter(|place| !is_member(place)).cloned());
+                    places.push(route.place_at_node().clone());
                 }
                 withdrawn.push(route);
             } else if let Some(at) = moves.iter().position(|it| is_within(&it.destination, &places)) {
                 // The device may have edited the value before it knew of this move. Its notes there would repeat that.
-                places.push(moves.swap_remove(at).source);
+                let source = moves.swap_remove(at).source;
+                let has_other_value = is_member(&source) && ours.path_of(&source).is_some();
+                if !has_other_value {
+                    places.push(source);
+                }
             } else {
                 break;
             }
@@ -156,6 +172,10 @@ impl Withdrawal {
     }
 }
 
+fn derivation() -> Derivation<ActorId> {
+    Derivation::of_actor_type().expect("a device's actors can derive names")
+}
+
 fn is_within(address: &[Link<ActorId>], places: &[Address]) -> bool {
     places.iter().any(|place| address.starts_with(place))
 }
@@ -167,7 +187,7 @@ impl Planner<'_> {
         let mut arrivals = Vec::new();
         self.ours.each_open_place(&mut |address, place, _| {
             for (_, note) in place.departures().iter().filter(|(_, note)| !note.is_follower) {
-                sources.insert((note.stamp.id, note.stamp.key), (address.to_vec(), note.taken.clone()));
+                sources.insert((note.stamp.id, note.stamp.key), (address.to_vec(), note.clone()));
             }
             for (dot, note) in place.arrivals() {
                 let Stamp { id, rank, key } = note.stamp;
@@ -175,10 +195,17 @@ impl Planner<'_> {
             }
         });
         let to_move = |((_, id, key), (is_unsent, destination))| {
-            let (source, taken) = sources.get(&(id, key))?.clone();
-            Some(Move { source, destination, taken, is_unsent })
+            let (source, note) = sources.get(&(id, key))?.clone();
+            let copies = note.renaming(derivation()).dots(&note.taken);
+            Some(Move { source, destination, taken: note.taken, copies, is_unsent })
         };
         crate::btree::collect(arrivals.into_iter()).into_iter().filter_map(to_move).collect()
+    }
+
+    /// Returns whether the device no longer has the value that the node has at a place.
+    fn has_erased(&self, address: &[Link<ActorId>]) -> bool {
+        let Some(theirs) = self.theirs.place_at(address) else { return false };
+        !overlaps(&theirs.atom_dots(), &dots_at(self.ours, address))
     }
 
     /// Returns the place whose dots must be withdrawn for a refusal, unless a correction is enough.

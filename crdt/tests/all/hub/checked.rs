@@ -38,6 +38,12 @@ fn check(review: &Review) -> Option<Vec<u8>> {
     Some(review.refuse(&[Target::Change(index)], "no"))
 }
 
+/// Allows everything outside `vault`, also the loss of a card.
+fn guard_vault(review: &Review) -> Option<Vec<u8>> {
+    let enters_vault = review.changes().as_array()?.iter().any(|it| it["path"][0] == "vault");
+    enters_vault.then(|| review.refuse(&[Target::Pointer("/vault")], "no"))
+}
+
 fn board() -> (Node, Phone) {
     let (mut node, mut phone) = (Node::default(), device(1));
     set(&mut phone, "", json!({"approved": false, "todo": [card(1), card(2)], "done": [], "vault": []}));
@@ -170,7 +176,7 @@ fn refused_move_keeps_the_edits_inside_the_record() {
 #[test]
 fn refusal_of_several_moves_keeps_the_edits_inside_each_record() {
     let (mut node, mut phone) = board();
-    node.check = Some(|review| check(review).and(Some(review.refuse(&[Target::Pointer("/vault")], "no"))));
+    node.check = Some(guard_vault);
     for title in ["Bank", "Roof"] {
         drag(&mut phone, "todo.0", "vault.0");
         set(&mut phone, "vault.0.title", title);
@@ -191,13 +197,51 @@ fn edits_inside_a_refused_move_go_to_where_another_device_has_moved_the_record()
     drag(&mut phone, "todo.0", "done.0");
     drag(&mut phone, "done.0", "vault.0");
     set(&mut phone, "vault.0.title", "Bank");
-    node.check = Some(|review| {
-        let enters_vault = review.changes().as_array()?.iter().any(|it| it["path"][0] == "vault");
-        enters_vault.then(|| review.refuse(&[Target::Pointer("/vault")], "no"))
-    });
+    node.check = Some(guard_vault);
     let (value, _) = outcome(&mut node, &mut phone);
     assert_eq!(value["done"], json!([{"id": 1, "approved": false, "title": "Bank"}]));
     assert_eq!((&value["todo"], &value["vault"]), (&json!([card(2)]), &json!([])));
+}
+
+#[test]
+fn refused_move_out_of_a_member_is_not_taken_for_that_of_the_next_record_there() {
+    let (mut node, mut phone) = board();
+    node.check = Some(guard_vault);
+    // The moves of a restored record outrank those of any other.
+    phone.edit(|root| root.remove_at(&path("todo.0"))).unwrap();
+    phone.undo().unwrap();
+    drag(&mut phone, "todo.0", "current");
+    node.sync(&mut phone);
+    drag(&mut phone, "current", "vault.0");
+    drag(&mut phone, "todo.0", "current");
+    let (value, _) = outcome(&mut node, &mut phone);
+    assert_eq!((&value["current"], &value["todo"]), (&card(1), &json!([card(2)])));
+}
+
+#[test]
+fn refused_move_brings_back_the_copy_of_a_rival_that_has_used_a_member() {
+    for stays_at_member in [false, true] {
+        let (mut node, mut phone) = board();
+        node.check = Some(guard_vault);
+        let mut other = device(2);
+        node.sync(&mut other);
+        drag(&mut other, "todo.0", "current");
+        if !stays_at_member {
+            drag(&mut other, "current", "done.0");
+            drag(&mut other, "todo.0", "current");
+        }
+        node.sync(&mut other);
+        for (from, to) in [("todo.0", "done.0"), ("done.0", "vault.0"), ("vault.0", "done.0"), ("done.0", "vault.0")] {
+            drag(&mut phone, from, to);
+        }
+        set(&mut phone, "todo.0.title", "Roof");
+        let (value, _) = outcome(&mut node, &mut phone);
+        let (first, second) = match stays_at_member {
+            true => (&value["current"], &value["todo"][0]),
+            false => (&value["done"][0], &value["current"]),
+        };
+        assert_eq!((first, &second["title"]), (&card(1), &json!("Roof")), "{value}");
+    }
 }
 
 #[test]
