@@ -6,7 +6,7 @@ import type { Draft } from "./draft.js";
 import type { Json } from "./engine.js";
 import type { AnyPath } from "./paths.js";
 import { Place } from "./place.js";
-import { type Splice, applied, difference, transformed } from "./splices.js";
+import { type Splice, applied, differencesAround, transformed } from "./splices.js";
 
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
@@ -64,8 +64,6 @@ export function tint({ color }: Caret): string {
 
 /** An edit that the editor shows, and that the document has not made yet. */
 interface Pending {
-  /** The text before the edit, with the changes that the editor has got since. */
-  base: string;
   splices: Splice[];
 }
 
@@ -81,8 +79,10 @@ export class Binding {
   /** Whether the editor waits to be compared with the whole text. */
   #isStale = false;
   #isClosed = false;
-  /** The edit that waits while the document loads again, or makes an earlier change. Later keystrokes join it. */
-  #pending?: Pending;
+  /** The edits that wait, in their order, while the document loads again or makes an earlier change. */
+  readonly #pending: Pending[] = [];
+  /** While there are any: the editor's text without them. */
+  #base = "";
   /** The undo group, whether it inserts, and the index at which a keystroke continues it. */
   #group = { name: "", inserts: true, index: -1 };
 
@@ -110,31 +110,35 @@ export class Binding {
     const continues = isKeystroke && inserts === this.#group.inserts && ends.includes(this.#group.index);
     const name = continues || joins ? this.#group.name : `binding ${++lastGroup}`;
     this.#group = { name, inserts, index: isKeystroke ? first.index + first.inserted.length : -1 };
-    if (this.#pending) this.#pending.splices.push(...splices);
-    else this.#submit(splices, name);
+    this.#submit(splices, name);
     this.#whileOpen(() => this.#place.noteText());
     this.#showCarets();
   }
 
   #submit(splices: Splice[], group: string): void {
-    const edit: Pending = { base: "", splices: [...splices] };
-    let isOver = false;
-    const end = (): void => {
-      isOver = true;
-      if (this.#pending === edit) this.#pending = undefined;
-    };
+    const edit: Pending = { splices };
+    let hasRun = false;
     const change = (draft: Draft): void => {
-      if (this.#pending === edit) this.#compare();
-      end();
+      hasRun = true;
+      if (this.#pending.includes(edit)) this.#compare();
+      this.#endWait(edit);
       const { path } = this.#place;
       if (!path) throw new Error("the record of this text is gone");
       edit.splices.forEach((it) => draft.splice(path, it.index, it.removed, it.inserted));
     };
     const options = { group, scope: this.#place.name, origin: this, hasFreshIndexes: true };
-    this.#as("edit", () => this.document.edit(change, options).finally(end));
-    if (isOver || this.document.isClosed) return;
-    edit.base = this.#text();
-    this.#pending = edit;
+    this.#as("edit", () => this.document.edit(change, options).finally(() => this.#endWait(edit)));
+    if (hasRun || this.document.isClosed) return;
+    if (this.#pending.length === 0) this.#base = this.#text();
+    this.#pending.push(edit);
+  }
+
+  /** Counts a pending edit as made. If it has failed, the comparison takes it out of the editor. */
+  #endWait(edit: Pending): void {
+    const ended = this.#pending.splice(0, this.#pending.indexOf(edit) + 1);
+    if (ended.length === 0) return;
+    this.#base = ended.flatMap(({ splices }) => splices).reduce(applied, this.#base);
+    this.refresh();
   }
 
   revert(operation: "undo" | "redo"): void {
@@ -172,20 +176,22 @@ export class Binding {
 
   /** Finds the text again, and gives the editor what differs. */
   #compare(): void {
-    if (this.options.isLiteral?.()) this.#place.reset();
+    const [first] = this.#pending;
+    // Pending edits belong to the record in which they were typed.
+    if (!first && this.options.isLiteral?.()) this.#place.reset();
     else this.#place.find();
-    const splice = difference(this.#pending?.base ?? this.editor.text(), this.#text());
-    if (splice.removed > 0 || splice.inserted) this.#show(splice, false);
+    const before = first ? this.#base : this.editor.text();
+    const caret = first?.splices[0]?.index ?? this.editor.selection().head;
+    for (const splice of differencesAround(before, this.#text(), caret)) {
+      if (splice.removed > 0 || splice.inserted) this.#show(splice, false);
+    }
   }
 
-  /** Applies a change of the document to the editor, around the pending edit. */
+  /** Applies a change of the document to the editor, around the pending edits. */
   #show(splice: Splice, isUndo: boolean): void {
-    const pending = this.#pending;
+    if (this.#pending.length > 0) this.#base = applied(this.#base, splice);
     let forEditor = [splice];
-    if (pending) {
-      pending.base = applied(pending.base, splice);
-      [pending.splices, forEditor] = transformed(pending.splices, forEditor);
-    }
+    for (const edit of this.#pending) [edit.splices, forEditor] = transformed(edit.splices, forEditor);
     if (!this.#isClosed) forEditor.forEach((it) => this.editor.splice(it, isUndo));
   }
 

@@ -215,13 +215,14 @@ test("concurrent splices give one text in either order, with all that was insert
 });
 
 /** An editor without a page, whose user types at one caret. */
-function bound(document, caret) {
-  const editor = { shown: document.value, errors: [], text: () => editor.shown, selection: () => ({ anchor: caret, head: caret }), showCarets() {} };
+function bound(document, caret, path = [], options = {}) {
+  const editor = { shown: document.get(path), errors: [], text: () => editor.shown, selection: () => ({ anchor: caret, head: caret }), showCarets() {} };
   editor.splice = (splice) => {
     editor.shown = applied(editor.shown, splice);
     caret = moved(caret, splice);
   };
-  const binding = new Binding(document, [], editor, { onError: (error) => editor.errors.push(error.message) });
+  const binding = new Binding(document, path, editor, { ...options, onError: (error) => editor.errors.push(error.message) });
+  editor.undo = () => binding.revert("undo");
   editor.type = (inserted) => {
     const splice = { index: caret, removed: 0, inserted };
     editor.splice(splice);
@@ -251,11 +252,36 @@ test("keystrokes keep their places while their edits wait for the storage, and o
   assert.deepEqual([documents[0].value, ...editors.map((editor) => editor.shown)], Array(4).fill(expected));
 });
 
-test("a keystroke is kept while the document loads again", async () => {
+test("an undo that waits between keystrokes takes back only the earlier one", async () => {
+  const [document] = await open("undo-waits", { online: false });
+  await document.edit((draft) => draft.setText([], ""), { undo: false });
+  const editor = bound(document, 0);
+  void document.dismissRejected("none");
+  editor.type("a");
+  editor.undo();
+  editor.type("b");
+  await until(() => document.saved !== "saving");
+  assert.deepEqual([document.value, editor.shown], ["b", "b"]);
+});
+
+test("a keystroke that waits goes to its record after the editor has lost the focus", async () => {
+  const [document] = await open("blurred", { online: false });
+  await document.edit((draft) => (draft.set([], [{ id: 1 }]), draft.setText([0, "notes"], "one")));
+  let hasFocus = true;
+  const editor = bound(document, 3, [0, "notes"], { isLiteral: () => !hasFocus });
+  await document.edit((draft) => (draft.insert([], 0, { id: 2 }), draft.setText([0, "notes"], "two")));
+  void document.dismissRejected("none");
+  editor.type("!");
+  hasFocus = false;
+  await until(() => document.saved !== "saving");
+  assert.deepEqual([document.value.map(({ notes }) => notes), editor.shown], [["two", "one!"], "two"]);
+});
+
+test("a keystroke keeps its place while the document loads again, with changes on both sides", async () => {
   const guards = {};
   const [document] = await open("loading", { storage: guarded(guards), online: false });
-  await document.edit((draft) => draft.setText([], "ab"));
-  const editor = bound(document, 1);
+  await document.edit((draft) => draft.setText([], "one two three"));
+  const editor = bound(document, 6);
   guards.write = () => {
     guards.write = undefined;
     guards.read = () => {
@@ -264,10 +290,9 @@ test("a keystroke is kept while the document loads again", async () => {
     };
     throw new Error("the disk fails");
   };
-  editor.type("XX");
-  await until(() => editor.errors.length > 0 && document.saved !== "saving" && editor.shown === document.value);
-  await until(() => document.value !== "ab");
-  assert.deepEqual([document.value, editor.shown, editor.errors], ["akeptb", "akeptb", ["the disk fails"]]);
+  await assert.rejects(document.edit((draft) => (draft.splice([], 8, 5, "THREE"), draft.splice([], 0, 3, "ONE"))), /disk/);
+  await until(() => document.value.includes("kept"));
+  assert.deepEqual([document.value, editor.shown, editor.errors], ["one twkepto three", "one twkepto three", []]);
 });
 
 test("a card moves to another column by its id, and keeps what is typed in it meanwhile", async () => {
