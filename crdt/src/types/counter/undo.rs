@@ -64,7 +64,8 @@ pub(super) fn revert<A: Actor>(
     let redoes_increment = !renames.is_undo
         && !added.iter().chain(removed.iter()).any(|it| is_set(&it))
         && place.everything().any(|(dot, _)| own.contains(dot));
-    if ours.is_empty() && !redoes_increment && (!theirs.is_empty() || added.iter().any(|it| is_set(&it))) {
+    let is_overwritten = ours.is_empty() && (!theirs.is_empty() || added.iter().any(|it| is_set(&it)));
+    if is_overwritten && !redoes_increment {
         return Ok(());
     }
     for (dot, seen) in ours {
