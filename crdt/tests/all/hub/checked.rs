@@ -245,6 +245,16 @@ fn refused_move_brings_back_the_copy_of_a_rival_that_has_used_a_member() {
 }
 
 #[test]
+fn refused_move_of_a_record_that_another_has_entered_doubles_neither() {
+    let (mut node, mut phone) = board();
+    node.check = Some(guard_vault);
+    drag(&mut phone, "todo.0", "vault.0");
+    drag(&mut phone, "todo.0", "vault.0.next");
+    let (value, _) = outcome(&mut node, &mut phone);
+    assert_eq!((&value["todo"], &value["vault"]), (&json!([card(1), card(2)]), &json!([])));
+}
+
+#[test]
 fn refused_edit_inside_a_record_keeps_its_move() {
     let (mut node, mut phone) = board();
     drag(&mut phone, "todo.0", "done.0");
