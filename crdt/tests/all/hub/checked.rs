@@ -204,6 +204,40 @@ fn edits_inside_a_refused_move_go_to_where_another_device_has_moved_the_record()
 }
 
 #[test]
+fn edits_inside_a_refused_move_follow_a_rival_that_wins_at_any_step_of_the_refusal() {
+    for round_trips in 0..6 {
+        let (mut node, mut phone) = board();
+        node.check = Some(guard_vault);
+        let mut other = device(2);
+        node.sync(&mut other);
+        drag(&mut other, "todo.0", "done.0");
+        drag(&mut other, "done.0", "todo.1");
+        drag(&mut other, "todo.1", "done.0");
+        set(&mut phone, "todo.0.title", "Bank");
+        drag(&mut phone, "todo.0", "vault.0");
+        // This one has no rival, so the vault is refused in any case.
+        drag(&mut phone, "todo.0", "vault.1");
+
+        phone.connect(b"k");
+        let mut subscription = Subscription::default();
+        for _ in 0..round_trips {
+            for message in phone.poll() {
+                node.receive(&mut subscription, &message).iter().for_each(|answer| phone.receive(answer));
+            }
+        }
+        node.sync(&mut other);
+        node.carry(&mut phone, &mut subscription);
+        node.sync(&mut phone);
+
+        let value = node.hub.json().to_value();
+        assert_eq!((phone.status(), &phone.to_value()), (Status::Synced, &value));
+        let places = json!([value["todo"], value["done"], value["vault"]]);
+        let edited = json!({"id": 1, "approved": false, "title": "Bank"});
+        assert_eq!(places, json!([[card(2)], [edited], []]), "after {round_trips} round trips");
+    }
+}
+
+#[test]
 fn refused_move_out_of_a_member_is_not_taken_for_that_of_the_next_record_there() {
     let (mut node, mut phone) = board();
     node.check = Some(guard_vault);
