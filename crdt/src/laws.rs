@@ -239,11 +239,13 @@ pub struct Event<C> {
 #[derive(Clone, Debug)]
 pub struct Visible<'a, C> {
     events: Vec<&'a Event<C>>,
+    /// The ids of the events that an enclosing map has removed.
+    removed: Vec<usize>,
 }
 
 impl<'a, C> Visible<'a, C> {
     pub(crate) fn new(events: Vec<&'a Event<C>>) -> Self {
-        Self { events }
+        Self { events, removed: Vec::new() }
     }
 
     /// Iterates over the events in execution order.
@@ -254,7 +256,7 @@ impl<'a, C> Visible<'a, C> {
     /// Returns the events whose command satisfies `wanted`.
     #[must_use]
     pub fn filter(&self, mut wanted: impl FnMut(&C) -> bool) -> Self {
-        Self { events: self.iter().filter(|event| wanted(&event.command)).collect() }
+        Self { events: self.iter().filter(|event| wanted(&event.command)).collect(), removed: self.removed.clone() }
     }
 
     /// Returns whether `event` is in the past of a visible event whose command satisfies `by`.

@@ -59,21 +59,26 @@ impl<S: Specified> Specified for Nested<S> {
         let mut values = BTreeMap::new();
         for key in 0..2 {
             let removes = |command: &Self::Command| matches!(command, In::Remove(removed) if *removed == key);
-            let kept: Vec<Event<S::Command>> = visible
-                .iter()
-                .filter(|event| !visible.is_seen(event, removes))
-                .filter_map(|event| match &event.command {
-                    In::At(at, command) if *at == key => Some(Event {
+            let mut kept = Vec::new();
+            let mut removed = visible.removed.clone();
+            for event in visible.iter() {
+                let command = match &event.command {
+                    In::At(at, command) if *at == key => command.clone(),
+                    _ => continue,
+                };
+                if visible.is_seen(event, removes) {
+                    removed.push(event.id);
+                } else {
+                    kept.push(Event {
                         id: event.id,
-                        command: command.clone(),
+                        command,
                         site: event.site,
                         at: event.at,
                         past: event.past.clone(),
-                    }),
-                    _ => None,
-                })
-                .collect();
-            let value = S::spec(&Visible::new(kept.iter().collect()))?;
+                    });
+                }
+            }
+            let value = S::spec(&Visible { events: kept.iter().collect(), removed })?;
             if value != nothing {
                 values.insert(key, value);
             }

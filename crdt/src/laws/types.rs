@@ -401,11 +401,11 @@ impl Specified for Expiring<EwFlag<Site>> {
         };
         let mut sweeps = BTreeSet::new(); // the sweeps that found it expired
         for event in visible.iter().filter(|event| matches!(event.command, Ending::Sweep(_))) {
-            let past = Visible::new(visible.iter().filter(|earlier| event.past.contains(&earlier.id)).collect());
             // A map hides the events that it has removed since, and one of those may have decided the sweep.
-            if past.iter().count() < event.past.len() {
+            if visible.removed.iter().any(|id| event.past.contains(id)) {
                 return None;
             }
+            let past = Visible::new(visible.iter().filter(|earlier| event.past.contains(&earlier.id)).collect());
             if deadline_of(&past, &sweeps) <= Deadline::At(20) {
                 sweeps.insert(event.id);
             }
