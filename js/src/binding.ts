@@ -1,12 +1,13 @@
 /** The part of an editor binding that is the same for every editor. */
 
 import { type Change, valueAt } from "./changes.js";
+import { differences, differencesAround } from "./differences.js";
 import type { Document, Peer } from "./document.js";
 import type { Draft } from "./draft.js";
 import type { Json } from "./engine.js";
 import type { AnyPath } from "./paths.js";
 import { Place } from "./place.js";
-import { type Splice, applied, differencesAround, transformed } from "./splices.js";
+import { type Splice, applied, transformed } from "./splices.js";
 
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
@@ -176,13 +177,13 @@ export class Binding {
 
   /** Finds the text again, and gives the editor what differs. */
   #compare(): void {
-    const [first] = this.#pending;
+    const hasPending = this.#pending.length > 0;
     // Pending edits belong to the record in which they were typed.
-    if (!first && this.options.isLiteral?.()) this.#place.reset();
+    if (!hasPending && this.options.isLiteral?.()) this.#place.reset();
     else this.#place.find();
-    const before = first ? this.#base : this.editor.text();
-    const caret = first?.splices[0]?.index ?? this.editor.selection().head;
-    for (const splice of differencesAround(before, this.#text(), caret)) {
+    const text = this.#text();
+    const splices = hasPending ? differences(this.#base, text) : differencesAround(this.editor.text(), text, this.editor.selection().head);
+    for (const splice of splices) {
       if (splice.removed > 0 || splice.inserted) this.#show(splice, false);
     }
   }

@@ -90,6 +90,12 @@ interface Batch {
   reject(error: unknown): void;
 }
 
+/** Edits that wait next to each other. They share a turn, or a fast writer would never catch up with the storage. */
+interface Waiting {
+  edits: (() => void)[];
+  stored: Promise<void>;
+}
+
 /** The time without an edit after which a document stores that its edits are confirmed, and a snapshot if its log is long. */
 const SAVE_MS = 1_000;
 /** The bytes that a holder appends to a log before it considers a snapshot. */
@@ -136,6 +142,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #saved: Saved = "cluster";
   /** The number of changes that wait for their turn. Later edits wait behind them. */
   #queued = 0;
+  /** The last of those, if it is a series of edits that the next edit can join. */
+  #waiting?: Waiting;
   #hasListeners = false;
   #snapshot?: { value: T | null };
   /** The status of the last poll. A failure of the storage hides it. */
@@ -574,7 +582,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** Makes an edit now, and stores it in the next turn. */
   #atOnce(edit: () => Response<unknown>, origin?: unknown): Promise<void> {
-    if (!this.#isCurrent) return this.#inOrder(() => void this.#announce(edit(), origin));
+    if (!this.#isCurrent) return this.#later(() => void this.#announce(edit(), origin));
     let response: Response<unknown>;
     // An edit that is begun within this one follows it.
     this.#queued += 1;
@@ -590,6 +598,36 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#showSaved();
     if (this.#status.state === "synced") this.#show({ state: "syncing" });
     return stored;
+  }
+
+  /** Makes an edit in a turn. If it throws, the other edits of that turn are still made. */
+  async #later(edit: () => void): Promise<void> {
+    if (this.#closed) throw new Error("the document is closed");
+    const { edits, stored } = (this.#waiting ??= this.#newWaiting());
+    const errors: unknown[] = [];
+    edits.push(() => {
+      try {
+        edit();
+      } catch (error) {
+        errors.push(error);
+      }
+    });
+    await stored;
+    if (errors.length > 0) throw errors[0];
+  }
+
+  #newWaiting(): Waiting {
+    const edits: Waiting["edits"] = [];
+    const stopJoining = (): void => void (this.#waiting?.edits === edits && (this.#waiting = undefined));
+    const makeAll = (): void => {
+      // An edit that a listener begins must follow all of these. During the last one, it can apply at once.
+      this.#queued += 1;
+      for (let at = 0; at < edits.length - 1; at += 1) edits[at]!();
+      this.#queued -= 1;
+      stopJoining();
+      edits.at(-1)!();
+    };
+    return { edits, stored: this.#inOrder(makeAll).finally(stopJoining) };
   }
 
   /** Makes an edit that tells whether it had anything to do. */
@@ -646,6 +684,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     let isQueued = true;
     const leave = (): void => void (isQueued && ((isQueued = false), (this.#queued -= 1)));
     this.#queued += 1;
+    this.#waiting = undefined;
     this.#showSaved();
     const run = (): R => {
       leave();

@@ -9,40 +9,6 @@ export interface Splice {
 
 export type Range = [start: number, end: number];
 
-const LOW_SURROGATE = /[\udc00-\udfff]/;
-/** The longest context is the most likely to be unique, and the shortest to be unchanged. */
-const CONTEXT_RADII = [256, 64, 16, 4, 2];
-
-/** Returns the one splice that turns a text into another. If several do, it ends at `caret` in the new text. */
-export function difference(before: string, after: string, caret = 0): Splice {
-  let [start, end] = [0, 0];
-  const shorter = Math.min(before.length, after.length);
-  while (end < Math.min(shorter, after.length - caret) && before[before.length - 1 - end] === after[after.length - 1 - end]) end += 1;
-  if (end > 0 && LOW_SURROGATE.test(after[after.length - end]!)) end -= 1;
-  while (start < shorter - end && before[start] === after[start]) start += 1;
-  if (start > 0 && LOW_SURROGATE.test(before[start] ?? "")) start -= 1;
-  return { index: start, removed: before.length - start - end, inserted: after.slice(start, after.length - end) };
-}
-
-/**
- * Like `difference`, but if the text has changed on both sides of an index, returns a splice for each, the right one first. It finds the
- * index again by the characters around it.
- */
-export function differencesAround(before: string, after: string, at: number): Splice[] {
-  const whole = difference(before, after);
-  const end = whole.index + whole.removed;
-  const isInside = whole.index < at && at < end;
-  for (const radius of isInside ? CONTEXT_RADII : []) {
-    const start = Math.max(whole.index, at - radius);
-    const found = whole.inserted.indexOf(before.slice(start, Math.min(end, at + radius)));
-    if (found < 0) continue;
-    const split = whole.index + found + (at - start);
-    const right = difference(before.slice(at), after.slice(split));
-    return [{ ...right, index: at + right.index }, difference(before.slice(0, at), after.slice(0, split))];
-  }
-  return [whole];
-}
-
 export function applied(text: string, { index, removed, inserted }: Splice): string {
   return text.slice(0, index) + inserted + text.slice(index + removed);
 }

@@ -1,9 +1,10 @@
 /** The binding for a textarea. */
 
 import { Binding, type BindingOptions, type Caret, type Editor, caretElement, tint } from "./binding.js";
+import { difference } from "./differences.js";
 import type { Document } from "./document.js";
 import type { Path, PathOf, PathTo } from "./paths.js";
-import { type Range, type Splice, applied, difference, moved, remains } from "./splices.js";
+import { type Range, type Splice, applied, moved, remains } from "./splices.js";
 
 export type { BindingOptions } from "./binding.js";
 

@@ -8,7 +8,8 @@ import { Client, applyChanges, inMemory } from "dotted-client";
 
 import { Binding } from "../dist/binding.js";
 import { valueAt } from "../dist/changes.js";
-import { applied, difference, moved, transformed } from "../dist/splices.js";
+import { difference, differences, differencesAround } from "../dist/differences.js";
+import { applied, moved, transformed } from "../dist/splices.js";
 
 const clients = [];
 after(() => Promise.all(clients.map((client) => client.close())));
@@ -223,10 +224,10 @@ function bound(document, caret, path = [], options = {}) {
   };
   const binding = new Binding(document, path, editor, { ...options, onError: (error) => editor.errors.push(error.message) });
   editor.undo = () => binding.revert("undo");
-  editor.type = (inserted) => {
-    const splice = { index: caret, removed: 0, inserted };
+  editor.type = (inserted, index = caret, removed = 0) => {
+    const splice = { index, removed, inserted };
     editor.splice(splice);
-    caret += inserted.length;
+    caret = index + inserted.length;
     binding.edit([splice]);
   };
   return editor;
@@ -277,22 +278,68 @@ test("a keystroke that waits goes to its record after the editor has lost the fo
   assert.deepEqual([document.value.map(({ notes }) => notes), editor.shown], [["two", "one!"], "two"]);
 });
 
-test("a keystroke keeps its place while the document loads again, with changes on both sides", async () => {
+/** Types while a document loads again, because the write of an edit has failed that makes `failed` of `stored`. Returns the text. */
+async function typeDuringReload(stored, failed, type) {
   const guards = {};
   const [document] = await open("loading", { storage: guarded(guards), online: false });
-  await document.edit((draft) => draft.setText([], "one two three"));
-  const editor = bound(document, 6);
+  await document.edit((draft) => draft.setText([], stored));
+  const editor = bound(document, 0);
   guards.write = () => {
     guards.write = undefined;
     guards.read = () => {
       guards.read = undefined;
-      editor.type("kept");
+      type(editor);
     };
     throw new Error("the disk fails");
   };
-  await assert.rejects(document.edit((draft) => (draft.splice([], 8, 5, "THREE"), draft.splice([], 0, 3, "ONE"))), /disk/);
-  await until(() => document.value.includes("kept"));
-  assert.deepEqual([document.value, editor.shown, editor.errors], ["one twkepto three", "one twkepto three", []]);
+  await assert.rejects(document.edit((draft) => draft.splice([], 0, stored.length, failed)), /disk/);
+  await until(() => document.saved === "device");
+  assert.deepEqual([editor.shown, editor.errors], [document.value, []]);
+  return document.value;
+}
+
+test("keystrokes keep their places while the document loads again, with changes on both sides", async () => {
+  const inRepetition = await typeDuringReload("Mon: call Bob, Tue: call Bob, End", "Sun: call Bob, Tue: call Bob, Fin", (editor) => editor.type("X", 24));
+  assert.equal(inRepetition, "Mon: call Bob, Tue: callX Bob, End");
+  const inSeveralPlaces = await typeDuringReload("one two three four", "ONE two THREE four", (editor) => {
+    editor.type("!", 18);
+    editor.type("", 5, 1);
+    editor.type("X");
+  });
+  assert.equal(inSeveralPlaces, "one tXo three four!");
+});
+
+test("the differences of two texts keep the place of each word that both have", async () => {
+  await open("differences", { online: false });
+  const random = seeded(3);
+  const filler = (letters) => Array.from({ length: random(4) }, () => letters[random(letters.length)]).join("");
+  for (let run = 0; run < 1_000; run += 1) {
+    const kept = Array.from({ length: random(6) }, (_, at) => `<${"kept".repeat(at + 1)}>`);
+    const [before, after] = [["a", "😀", "語", "\n"], ["b", "😁", "言", " "]].map((letters) => ["", ...kept].map((it) => it + filler(letters)).join(""));
+    const all = differences(before, after);
+    assert.equal(all.reduce(applied, before), after);
+    assert.ok(all.every(({ inserted }) => inserted.isWellFormed()));
+    for (const word of kept) {
+      const caret = before.indexOf(word) + 2;
+      const around = differencesAround(before, after, caret);
+      assert.equal(around.reduce(applied, before), after);
+      assert.deepEqual([all.reduce(moved, caret), around.reduce(moved, caret)], Array(2).fill(after.indexOf(word) + 2), `${before} ${after}`);
+    }
+  }
+});
+
+test("edits that wait share one write, in their order, and one that throws fails alone", async () => {
+  const guards = {};
+  const [document] = await open("backlog", { storage: guarded(guards), online: false });
+  await document.edit((draft) => draft.set([], []));
+  const append = (value) => document.edit((draft) => draft.insert([], document.value.length, value));
+  const stop = document.on("change", () => (stop(), append("listener")));
+  let writes = 0;
+  guards.write = () => void (writes += 1);
+  void document.dismissRejected("none");
+  const results = await Promise.allSettled([append(1), document.edit(() => assert.fail("bad edit")), append(2), append(3)]);
+  assert.deepEqual(results.map(({ reason }) => reason?.message), [undefined, "bad edit", undefined, undefined]);
+  assert.deepEqual([document.value, writes], [[1, 2, 3, "listener"], 1]);
 });
 
 test("a card moves to another column by its id, and keeps what is typed in it meanwhile", async () => {

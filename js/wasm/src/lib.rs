@@ -11,6 +11,7 @@ mod document;
 mod dvv_set;
 #[cfg(target_family = "wasm")]
 mod heap;
+mod hunks;
 mod json;
 mod steps;
 mod typed;
@@ -72,7 +73,7 @@ pub extern "C" fn reserve(len: usize) -> *mut u8 {
     })
 }
 
-/// Executes the request on the document with this id, or on a DVV set for 0. Returns the place of the response.
+/// Executes the request on the document with this id, or without one for 0. Returns the place of the response.
 #[unsafe(no_mangle)]
 pub extern "C" fn call(id: usize, now_ms: f64, json_len: usize, bytes_len: usize) -> *const u8 {
     document::set_time(now_ms as u64);
@@ -115,6 +116,7 @@ fn execute(
     let (operation, argument) = (text(&request[0])?, &request[1]);
     documents.resize_with(documents.len().max(id + 1), || None);
     match (operation, &mut documents[id]) {
+        ("hunks", _) if !cfg!(feature = "typed") => return hunks::execute(argument),
         _ if id == 0 && !cfg!(feature = "typed") => return dvv_set::execute(operation, argument, bytes, blobs),
         ("open", place) if cfg!(feature = "typed") => *place = Some(Document::<TypedContents>::open(argument, bytes)?),
         ("open", place) => *place = Some(Document::<JsonContents>::open(argument, bytes)?),
