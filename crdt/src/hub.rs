@@ -20,6 +20,8 @@ pub mod json_change;
 mod merged;
 mod message;
 mod metadata;
+#[cfg(any(unix, windows))]
+mod moved_writes;
 mod problem;
 mod rebase;
 mod rejected;

@@ -1,12 +1,13 @@
 //! [`Review`], the changes of an upload as a backend checks them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use causal::ActorId;
 use serde_json::{Map, Value, json};
 
 use crate::hub::content::Synced;
 use crate::hub::message::{Down, Refusal};
+use crate::hub::moved_writes::with_moves;
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::rejected::path_to_json;
 use crate::kernel::repair::Address;
@@ -60,32 +61,9 @@ impl Review {
     pub(super) fn end<C: Synced>(&mut self, before: BeforeMerge, state: &State<C>) {
         let (Some(json), Some(room_bytes)) = (C::as_json(state), &mut self.room_bytes) else { return };
         match before.compare(json, room_bytes) {
-            Ok(writes) => self.add(writes),
+            Ok(writes) => self.writes.extend(with_moves(writes)),
             Err(TooManyWrites) => self.room_bytes = None,
         }
-    }
-
-    /// Adds the writes of one delta. A value that has left a record, and is back at the same place of that record, has only moved.
-    fn add(&mut self, mut writes: Vec<Write>) {
-        let identity = |write: &Write, value: &Value| {
-            let (id, depth) = write.record.as_ref()?;
-            Some((id.to_string(), write.path[*depth..].to_vec(), value.to_string(), write.is_hidden))
-        };
-        let mut removals = BTreeMap::new();
-        for (at, write) in writes.iter().enumerate() {
-            if let (Some(old), None) = (&write.old, &write.new) {
-                removals.extend(identity(write, old).map(|identity| (identity, at)));
-            }
-        }
-        for at in 0..writes.len() {
-            if let (None, Some(new)) = (&writes[at].old, &writes[at].new)
-                && let Some(removal) = identity(&writes[at], new).and_then(|identity| removals.remove(&identity))
-            {
-                writes[at].is_moved = true;
-                writes[removal].is_moved = true;
-            }
-        }
-        self.writes.append(&mut writes);
     }
 
     /// Adds the differences between two values of a typed document, which has no addresses.

@@ -210,12 +210,14 @@ impl Planner<'_> {
 
     /// Returns the place whose dots must be withdrawn for a refusal, unless a correction is enough.
     fn place_to_withdraw(&mut self, address: &[Link<ActorId>], routes: &[Route]) -> Option<Address> {
-        for route in routes {
-            let Some(end) = route.places.iter().find(|end| address.starts_with(end)) else { continue };
+        if let Some(end) = routes.iter().flat_map(|route| &route.places).find(|end| address.starts_with(end)) {
             // The elements inside a moved value have new ids, so only its members can be found at both ends.
             let members: Address =
                 address[end.len()..].iter().take_while(|link| matches!(link, Link::Key(_))).cloned().collect();
-            let is_corrected = !members.is_empty() && self.set_back(route, &members);
+            // Several values may have been at one member. The refusal most likely means the one that is there now.
+            let there = routes.iter().filter(|route| route.destination() == end);
+            let gone = routes.iter().filter(|route| route.destination() != end && route.places.contains(end));
+            let is_corrected = !members.is_empty() && there.chain(gone).any(|route| self.set_back(route, &members));
             return (!is_corrected).then(|| end.clone());
         }
         // A value cannot come back without the containers that the device has removed or replaced around it.

@@ -29,6 +29,8 @@ pub(crate) struct Write {
     pub(crate) path: Vec<PathSegment>,
     /// The id of the innermost record around it, and the length of that record's path.
     pub(crate) record: Option<(Value, usize)>,
+    /// The record of `old`, if another record has taken its place.
+    pub(crate) replaced_record: Option<(Value, usize)>,
     pub(crate) old: Option<Value>,
     pub(crate) new: Option<Value>,
     /// Whether `old` and `new` are only the characters that an edit of a text has removed and inserted.
@@ -171,7 +173,10 @@ fn compare_place(address: &[Link<ActorId>], before: Option<&Reading>, after: &Re
         let is_shown = after.shown() == Some(value);
         has_listed_shown |= is_shown;
         let old = if is_shown { was_shown.cloned() } else { before.and_then(|before| before.winner.clone()) };
+        let old_record = before.and_then(|before| before.position.record.as_ref());
+        let is_replacement = is_shown && old.is_some() && old_record != after.position.record.as_ref();
         writes.push(Write {
+            replaced_record: old_record.filter(|_| is_replacement).cloned(),
             old,
             new: Some(value.clone()),
             is_hidden: !is_shown,

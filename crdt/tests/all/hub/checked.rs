@@ -102,6 +102,26 @@ fn function_sees_each_value_with_its_path() {
 }
 
 #[test]
+fn function_sees_a_move_onto_another_record_as_a_move_and_a_removal() {
+    let (mut node, mut phone) = board();
+    drag(&mut phone, "todo.0", "current");
+    node.sync(&mut phone);
+    drag(&mut phone, "todo.0", "current");
+    node.check = Some(|review| {
+        let changes = review.changes();
+        let others = Vec::from_iter(changes.as_array().unwrap().iter().filter(|it| it["moved"] != true));
+        let removal = json!([
+            {"path": ["current", "approved"], "old": false, "record": 1},
+            {"path": ["current", "id"], "old": 1, "record": 1},
+            {"path": ["current"], "old": {}, "record": 1},
+        ]);
+        assert!(others.len() == 3 && others.iter().all(|it| removal.as_array().unwrap().contains(it)), "{changes}");
+        None
+    });
+    assert_eq!(outcome(&mut node, &mut phone).0["current"], card(2));
+}
+
+#[test]
 fn function_sees_the_values_that_do_not_show() {
     let later = |it: &mut Phone| (0..3).for_each(|n| set(it, "approved", n));
     let lost = changes_of(|it| set(it, "approved", true), later);
@@ -250,6 +270,41 @@ fn refused_move_out_of_a_member_is_not_taken_for_that_of_the_next_record_there()
     drag(&mut phone, "todo.0", "current");
     let (value, _) = outcome(&mut node, &mut phone);
     assert_eq!((&value["current"], &value["todo"]), (&card(1), &json!([card(2)])));
+}
+
+#[test]
+fn refused_edit_at_a_member_is_not_taken_for_one_of_the_record_that_has_left_it() {
+    let (mut node, mut phone) = board();
+    drag(&mut phone, "todo.0", "current");
+    node.sync(&mut phone);
+    drag(&mut phone, "current", "done.0");
+    set(&mut phone, "done.0.title", "Bank");
+    drag(&mut phone, "todo.0", "current");
+    set(&mut phone, "current.approved", true);
+    let (value, _) = outcome(&mut node, &mut phone);
+    let edited = json!({"id": 1, "approved": false, "title": "Bank"});
+    assert_eq!(json!([value["todo"], value["current"], value["done"]]), json!([[], card(2), [edited]]));
+}
+
+#[test]
+fn refused_edit_at_a_member_is_set_back_after_another_record_has_taken_its_place() {
+    let (mut node, mut phone) = board();
+    phone.connect(b"k");
+    let mut subscription = Subscription::default();
+    node.carry(&mut phone, &mut subscription);
+    node.check = Some(|review| {
+        let is_approved = review.changes().as_array()?.iter().any(|it| it["new"] == true);
+        is_approved.then(|| review.refuse(&[Target::Pointer("/current/approved")], "no"))
+    });
+    drag(&mut phone, "todo.0", "current");
+    set(&mut phone, "current.approved", true);
+    let answers = Vec::from_iter(phone.poll().iter().flat_map(|message| node.receive(&mut subscription, message)));
+    drag(&mut phone, "current", "done.0");
+    drag(&mut phone, "todo.0", "current");
+    answers.iter().for_each(|answer| phone.receive(answer));
+    node.carry(&mut phone, &mut subscription);
+    let (value, _) = outcome(&mut node, &mut phone);
+    assert_eq!(json!([value["todo"], value["current"], value["done"]]), json!([[], card(2), [card(1)]]));
 }
 
 #[test]
