@@ -13,8 +13,11 @@ const PIPELINED_OPERATIONS: usize = 16;
 const MEASURED_CPU_SECONDS: f64 = 1.0;
 
 /// A name, how often to run the commands that fill it, those commands, and the commands of an operation. In them, `#` counts the runs, `?` is a
-/// random number below the first count, `%` a random fraction, `@text` a value of 100 bytes and `@fields` ten fields with values.
-const WORKLOADS: [(&str, usize, &str, &str); 14] = [
+/// random number below the first count, `%` a random fraction, `@text` a value of 100 bytes, `@fields` ten fields with values,
+/// and `@numbers` a hundred numbers.
+type Workload = (&'static str, usize, &'static str, &'static str);
+
+const WORKLOADS: [Workload; 15] = [
     ("page-cache", 30_000, "SET page:# @text EX 600", "GET page:?; GET page:?; GET page:?; SET page:? @text EX 600"),
     ("login", 4_000, "HSET login:# @fields", "HGETALL login:?; EXPIRE login:? 600"),
     ("short-lived-hash", 1, "PING", "HSET task:# @fields; DEL task:#"),
@@ -33,6 +36,7 @@ const WORKLOADS: [(&str, usize, &str, &str); 14] = [
     ),
     ("recent-items", 100, "PING", "LPUSH recent:? @text; LTRIM recent:? 0 99; LRANGE recent:? 0 14"),
     ("work-queue", 1, "PING", "RPUSH {w}todo #; LMOVE {w}todo {w}doing LEFT RIGHT; LPOP {w}doing"),
+    ("bulk-push", 1, "PING", "RPUSH batch:# @numbers"),
     (
         "event-stream",
         1,
@@ -62,11 +66,18 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
             continue;
         }
         let directory = directory.join(size);
-        let measure_all =
-            |system: System| Vec::from_iter(workloads.iter().map(|workload| system.microseconds(workload)));
-        let ours = measure_all(System::of_dotted(&directory, nodes));
+        // Each workload gets new servers, or it would pay for the background work of the one before.
+        let measure_all = |start: &dyn Fn() -> System| {
+            let measure = |workload: &&Workload| {
+                let microseconds = start().microseconds(workload);
+                std::fs::remove_dir_all(&directory).expect("the data can be removed");
+                microseconds
+            };
+            Vec::from_iter(workloads.iter().map(measure))
+        };
+        let ours = measure_all(&|| System::of_dotted(&directory, nodes));
         for program in ["redis-server", "valkey-server"] {
-            let theirs = measure_all(System::of_peer(program, &directory, nodes));
+            let theirs = measure_all(&|| System::of_peer(program, &directory, nodes));
             let mut log_sum = 0.0;
             for (((name, ..), ours), theirs) in workloads.iter().zip(&ours).zip(theirs) {
                 println!("app-{size}-{name}/{program}\t{ours:.1} us\t{theirs:.1} us\t{:.1}", ours / theirs);
@@ -82,6 +93,9 @@ fn commands(template: &str, run: usize, count: usize, rng: &mut fastrand::Rng) -
     let mut text = template.replace('#', &(run + 1).to_string()).replace('?', &rng.usize(1..=count).to_string());
     while text.contains('%') {
         text = text.replacen('%', &format!(".{:06}", rng.u32(..1_000_000)), 1);
+    }
+    if text.contains("@numbers") {
+        text = text.replace("@numbers", &Vec::from_iter((0..100).map(|number| number.to_string())).join(" "));
     }
     text.replace("@text", &"t".repeat(100)).replace("@fields", FIELDS).split("; ").map(words).collect()
 }
@@ -115,10 +129,9 @@ impl System {
     }
 
     /// Returns the CPU time of all servers for one operation.
-    fn microseconds(&self, &(_, count, fill, operation): &(&str, usize, &str, &str)) -> f64 {
+    fn microseconds(&self, &(_, count, fill, operation): &Workload) -> f64 {
         let rng = &mut fastrand::Rng::with_seed(1);
         let mut clients: Vec<_> = self.1.iter().cycle().take(CONNECTIONS).map(|port| connect(*port)).collect();
-        clients[0].run("FLUSHALL");
         for chunk in Vec::from_iter((0..count).flat_map(|run| commands(fill, run, count, rng))).chunks(200) {
             clients[0].pipeline(chunk);
         }

@@ -1,36 +1,85 @@
-//! The latency of clients while a million keys move into one slot and back, beside their latency before that.
+//! The latency of clients while a million keys move, beside their latency before that: into one slot and back,
+//! and when a cluster grows to five nodes.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::Filter;
-use crate::servers::{connect, dotted, words};
+use crate::servers::{Server, connect, dotted, words};
 
 const KEYS: usize = 1_000_000;
 /// Each is sent by a client of its own, with a random number in it.
 const COMMANDS: [&str; 3] = ["GET user:#", "SET user:# new", "INCR other:#"];
 
 pub(crate) fn run(chosen: &Filter, directory: &Path) {
-    if !chosen.has("slot-move") {
-        return;
+    if chosen.has("slot-move") {
+        gather_and_spread(&directory.join("prefix"));
     }
-    let (_a, port, peer) = dotted(&directory.join("a"), &["--durability", "interval", "--spread-keys"]);
-    let others = ["b", "c"].map(|name| dotted(&directory.join(name), &["--durability", "interval", "--join", &peer]));
-    let ports = [port, others[0].1, others[1].1];
-    let mut client = connect(port).with_timeout(None);
-    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
-    for from in (0..KEYS).step_by(500) {
-        client.pipeline(&(from..from + 500).map(|n| words(&format!("SET user:{n} {n:0100}"))).collect::<Vec<_>>());
+    if chosen.has("growth") {
+        grow(&directory.join("growth"));
     }
-    let idle = latencies_ms(ports, || std::thread::sleep(Duration::from_secs(20)));
+}
+
+fn gather_and_spread(directory: &Path) {
+    let cluster = Cluster::with_keys(directory, &["--spread-keys"]);
     for direction in ["gather", "spread"] {
+        let command = format!("DOT.SLOTS {direction} PREFIX user:");
+        cluster.report(&format!("slot-move-{direction}"), || drop(connect(cluster.ports[0]).run(&command)));
+    }
+}
+
+/// Two nodes join a default cluster of three, which then spreads its keys. The join includes ten idle seconds before the spread.
+fn grow(directory: &Path) {
+    let cluster = Cluster::with_keys(directory, &[]);
+    let mut client = connect(cluster.ports[0]);
+    let mut wait_for = |field: &str| {
+        while !client.run("INFO").contains(field) {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    };
+    let mut joined = Vec::new();
+    cluster.report("growth-join", || {
+        joined.extend(["d", "e"].map(|name| join(&directory.join(name), &cluster.seed)));
+        wait_for("one_slot:0");
+    });
+    cluster.report("growth-spread", || wait_for("slot_move_in_progress:0"));
+}
+
+fn join(directory: &Path, seed: &str) -> (Server, u16, String) {
+    dotted(directory, &["--durability", "interval", "--join", seed])
+}
+
+/// Three nodes with `KEYS` keys.
+struct Cluster {
+    _servers: [Server; 3],
+    ports: [u16; 3],
+    seed: String,
+    idle_latencies_ms: Vec<f64>,
+}
+
+impl Cluster {
+    fn with_keys(directory: &Path, flags: &[&str]) -> Self {
+        let (a, port, seed) = dotted(&directory.join("a"), &[&["--durability", "interval"], flags].concat());
+        let [b, c] = ["b", "c"].map(|name| join(&directory.join(name), &seed));
+        let ports = [port, b.1, c.1];
+        let mut client = connect(port);
+        client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+        for from in (0..KEYS).step_by(500) {
+            client.pipeline(&(from..from + 500).map(|n| words(&format!("SET user:{n} {n:0100}"))).collect::<Vec<_>>());
+        }
+        let idle_latencies_ms = latencies_ms(ports, || std::thread::sleep(Duration::from_secs(20)));
+        Self { _servers: [a, b.0, c.0], ports, seed, idle_latencies_ms }
+    }
+
+    /// Prints the duration of some work, and the latencies of clients meanwhile.
+    fn report(&self, name: &str, work: impl FnOnce()) {
         let began = Instant::now();
-        let moving = latencies_ms(ports, || drop(client.run(&format!("DOT.SLOTS {direction} PREFIX user:"))));
-        println!("slot-move-{direction}-s\t{:.0}", began.elapsed().as_secs_f64());
-        for (name, per_mille) in [("p50", 500), ("p99", 990), ("longest", 1_000)] {
-            let [ours, before] = [&moving, &idle].map(|all| all[(all.len() - 1) * per_mille / 1_000]);
-            println!("slot-move-{direction}-{name}-ms\t{ours:.1}\t{before:.1}\t{:.1}", ours / before);
+        let moving = latencies_ms(self.ports, work);
+        println!("{name}-s\t{:.0}", began.elapsed().as_secs_f64());
+        for (quantile, per_mille) in [("p50", 500), ("p99", 990), ("longest", 1_000)] {
+            let [ours, before] = [&moving, &self.idle_latencies_ms].map(|all| all[(all.len() - 1) * per_mille / 1_000]);
+            println!("{name}-{quantile}-ms\t{ours:.1}\t{before:.1}\t{:.1}", ours / before);
         }
     }
 }
