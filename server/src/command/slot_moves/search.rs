@@ -30,7 +30,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(50);
 const LISTED_BYTES: usize = 4 << 20;
 const NAME_BYTES: usize = 32;
 
-/// The pace of a spread among nodes that share two cores and a disk. `docs/reference/performance.md` has the measurement.
+/// The pace of a spread among nodes that share two slow cores and a disk. An estimate should rather be too long than too short.
 const KEYS_PER_S: u64 = 3_500;
 const BYTES_PER_S: u64 = 4 << 20;
 
