@@ -1,6 +1,6 @@
 //! In a cluster, a pipeline's reads share one confirmation, and run on the copy of the node that has them.
 
-use crate::support::{Client, Http, Process, in_memory, three_nodes_with, until_synced};
+use crate::support::{Client, Http, Process, basic, in_memory, three_nodes_with, until_synced};
 
 const FILL: &str = "SET s1 a; SET s2 b EX 1000; HSET h f 1; RPUSH l a b; SADD x 1 2; SADD y 2 3; ZADD z 1 a 2 b; \
     XADD e 1-1 f v; XGROUP CREATE e g 0; GEOADD p 10 50 home; PFADD v a; SETBIT b 7 1";
@@ -32,7 +32,9 @@ const READS: &[&str] = &[
 fn barriers(node: &Process) -> usize {
     // A worker reports them at its ticks.
     std::thread::sleep(std::time::Duration::from_millis(300));
-    let metrics = Http::of(node).get("/metrics");
+    // For a user who may count the keys, the scrape would itself read every partition.
+    assert_eq!(node.client().run("ACL SETUSER monitor on >secret +info"), "OK");
+    let metrics = Http::of(node).call("GET", "/metrics", &[("authorization", &basic("monitor"))], b"");
     let line = metrics.text().lines().find_map(|line| line.strip_prefix("dotted_reads_of_others_total "));
     line.expect("the metric").parse().expect("a number")
 }
