@@ -15,6 +15,7 @@ use crate::node::drain::Stage;
 use crate::node::mailbox::ToWorker;
 use crate::os::signals::Signals;
 use crate::os::systemd;
+use crate::storage::identity;
 
 impl Node {
     /// Waits for a signal or `SHUTDOWN`, then shuts the node down. Commands in flight are answered, unless `--drain-ms`
@@ -47,6 +48,9 @@ impl Node {
         // This write queues behind all pending ones, and is synced.
         self.save_members();
         self.disk.close();
+        if !self.options.is_in_memory() {
+            identity::wait_until_past(self.incarnation()).await;
+        }
     }
 
     /// Shuts the node down unless [`Self::wait_for_end`] has, and ends its threads. If this is its last handle, the data

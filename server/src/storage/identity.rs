@@ -5,6 +5,7 @@
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
+use std::time::Duration;
 
 use replica::{Incarnation, Members, NodeId};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,17 @@ impl Identity {
         let seconds = u32::try_from(wall().as_secs().saturating_sub(Incarnation::FROM_S)).unwrap_or(0);
         let random = uuid::Uuid::new_v4().as_u64_pair().1;
         Self { incarnation: self.incarnation.next(seconds, random), ..self }
+    }
+}
+
+/// Waits for the end of the second that this incarnation is named after. A copy of the directory that started within it would take
+/// the same incarnation, and give its writes the dots of ours.
+pub(crate) async fn wait_until_past(incarnation: Incarnation) {
+    let end = Duration::from_secs(Incarnation::FROM_S + u64::from(incarnation.0) + 1);
+    let left = end.saturating_sub(wall());
+    // One that is further ahead was not taken from the clock.
+    if left <= Duration::from_secs(1) {
+        tokio::time::sleep(left).await;
     }
 }
 

@@ -169,3 +169,24 @@ fn acknowledged_writes_survive_a_shutdown_under_load() {
     let lost = answered.iter().filter(|key| client.run(&format!("EXISTS {key}")) != "1").count();
     assert_eq!(lost, 0, "of {}", answered.len());
 }
+
+#[test]
+fn copy_that_starts_right_after_a_shutdown_takes_a_new_incarnation() {
+    let data = tempfile::tempdir().unwrap();
+    let run = |directory: &std::path::Path| {
+        let mut node = Process::serve(directory, &[]);
+        let incarnation: u32 = node.client().info("incarnation").parse().unwrap();
+        node.terminate();
+        assert!(node.wait().success());
+        incarnation
+    };
+    let original = data.path().join("original");
+    let mut previous = run(&original);
+    for name in ["first", "second", "third"] {
+        let copy = data.path().join(name);
+        assert!(std::process::Command::new("cp").arg("-r").args([&original, &copy]).status().unwrap().success());
+        let incarnation = run(&copy);
+        assert!(incarnation > previous, "the {name} copy runs as {incarnation}, after {previous}");
+        previous = incarnation;
+    }
+}
