@@ -175,8 +175,9 @@ fn compare_place(address: &[Link<ActorId>], before: Option<&Reading>, after: &Re
         let old = if is_shown { was_shown.cloned() } else { before.and_then(|before| before.winner.clone()) };
         let old_record = before.and_then(|before| before.position.record.as_ref());
         let is_replacement = is_shown && old.is_some() && old_record != after.position.record.as_ref();
+        let replaced_record = if is_replacement { old_record.cloned() } else { None };
         writes.push(Write {
-            replaced_record: old_record.filter(|_| is_replacement).cloned(),
+            replaced_record,
             old,
             new: Some(value.clone()),
             is_hidden: !is_shown,
