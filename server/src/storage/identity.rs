@@ -92,7 +92,9 @@ pub(crate) fn decode_members(bytes: Option<&[u8]>) -> Result<Option<Members>, St
 
 #[cfg(test)]
 mod tests {
-    use super::Identity;
+    use futures_util::FutureExt as _;
+
+    use super::{Identity, Incarnation, wait_until_past};
 
     #[test]
     fn incarnation_increases_and_follows_the_clock_after_a_restore() {
@@ -101,5 +103,12 @@ mod tests {
         assert!(first.next().incarnation > first.incarnation);
         let restored = copy.next().incarnation;
         assert!(restored.0 > 24_000_000, "the seconds since 2026 keep a copy ahead of what was used before");
+    }
+
+    #[test]
+    fn shutdown_does_not_wait_for_an_incarnation_that_is_far_ahead_of_the_clock() {
+        let now = Identity::fresh().next().incarnation;
+        let an_hour_ahead = Incarnation(now.0 + 3_600);
+        assert_eq!(wait_until_past(an_hour_ahead).now_or_never(), Some(()));
     }
 }
