@@ -23,7 +23,8 @@ before(async () => {
 afterEach(() => Promise.all(clients.splice(0).map((client) => client.close())));
 
 async function command(...words) {
-  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words) };
+  const headers = { "content-type": "application/json", authorization: `Basic ${btoa("backend:secret")}` };
+  const request = { method: "POST", headers, body: JSON.stringify(words) };
   return (await (await fetch(url.replace("ws", "http").replace("sync", "command"), request)).json()).reply;
 }
 

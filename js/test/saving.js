@@ -28,7 +28,8 @@ async function open(options) {
 }
 
 async function command(node, ...words) {
-  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words) };
+  const headers = { "content-type": "application/json", authorization: `Basic ${btoa("backend:secret")}` };
+  const request = { method: "POST", headers, body: JSON.stringify(words) };
   return (await (await fetch(node.replace("ws", "http").replace("sync", "command"), request)).json()).reply;
 }
 

@@ -135,6 +135,10 @@ impl Capabilities {
     pub const CLUSTER_SETTINGS: Self = Self(1 << 54);
     /// Its application checks the uploads of devices with their bucket's function.
     pub const CHECKED_UPLOADS: Self = Self(1 << 55);
+    /// Its shell proves a secret in the handshake.
+    pub const PEER_PROOFS: Self = Self(1 << 56);
+    /// Its shell keeps a lock, so that changes of the cluster metadata at different nodes apply in turn.
+    pub const METADATA_LOCK: Self = Self(1 << 57);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::DESCRIPTIONS.with_earlier().0
@@ -142,7 +146,9 @@ impl Capabilities {
             | Self::BATCHES.0
             | Self::COMPACT_FRAMES.0
             | Self::CLUSTER_SETTINGS.0
-            | Self::CHECKED_UPLOADS.0,
+            | Self::CHECKED_UPLOADS.0
+            | Self::PEER_PROOFS.0
+            | Self::METADATA_LOCK.0,
     );
     /// The capabilities behind [`Core::with_handovers`](crate::Core::with_handovers). Such drivers exchange none, so they stay.
     pub(crate) const OF_DRIVERS: Self = Self::DESCRIPTIONS.with_earlier();

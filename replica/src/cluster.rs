@@ -42,6 +42,8 @@ pub struct Cluster {
     members: Members,
     /// The nodes that this one has heard from, until their connection is lost.
     peer_links: BTreeMap<NodeId, PeerLink>,
+    /// The nodes that it has connected to before it had joined.
+    seeds: BTreeSet<NodeId>,
     pings: pings::Pings,
     probes: probes::Probes,
     detector: Box<dyn Detector>,
@@ -85,6 +87,7 @@ impl Cluster {
             join_incarnation,
             members,
             peer_links: BTreeMap::new(),
+            seeds: BTreeSet::new(),
             pings: pings::Pings::default(),
             probes: probes::Probes::default(),
             detector,

@@ -158,6 +158,12 @@ impl Decisions {
         self.digest() != before
     }
 
+    /// Drops a name with its causal context. A merge with a copy that still has the name brings it back.
+    #[doc(hidden)]
+    pub fn forget(&mut self, name: &[u8]) {
+        self.0.remove(&ByteString::from(name));
+    }
+
     /// Returns a number that changes with each write to a name.
     #[doc(hidden)]
     #[must_use]

@@ -57,6 +57,7 @@ pub use interface::{
 pub use local::checkpoint::TableUsage;
 pub use local::intake::Intake;
 pub use local::jobs::{Job, JobOutcome, JobResult};
+pub use local::large_writes::LargeWrites;
 pub use local::read_budget::{ReadBudget, Reservation};
 pub use local::totals::Usage;
 pub use replicate::sole_writes::SoleWrites;
@@ -128,6 +129,14 @@ impl Core {
     #[must_use]
     pub fn with_read_budget(mut self, read_budget: ReadBudget) -> Self {
         self.local.read_budget = read_budget;
+        self
+    }
+
+    /// Starts no write while these are too many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_large_writes(mut self, large_writes: LargeWrites) -> Self {
+        self.local.large_writes = large_writes;
         self
     }
 

@@ -127,9 +127,9 @@ pub use cluster_metadata::{
 #[doc(hidden)]
 pub use core::{
     Action, Brief, Confirmation, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability,
-    Event, Executed, HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now,
-    ReadBudget, RequestId, Reservation, RetryPolicy, RoundId, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage,
-    ZoneLag,
+    Event, Executed, HedgeCount, HintStats, Intake, Job, JobOutcome, JobResult, LAST_WORDS_MS, LargeWrites,
+    MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy, RoundId, Settings, SoleWrites, TICK_MS,
+    TableUsage, Turn, Usage, ZoneLag,
 };
 #[doc(hidden)]
 pub use coverage::Sweep;

@@ -11,7 +11,8 @@
 //! - Among these assignments, the plan moves the fewest replicas. It is a minimum-cost flow from partitions through
 //!   zones to nodes, where a move costs 1. (Garage's layouts; Dynamo, section 6.2, strategy 3. The flow is computed
 //!   by the primal-dual method.)
-//! - Ties are broken by hashes. In numeric order the same nodes would be grouped repeatedly, and two failures would
+//! - The partition of slot 0 stays where it is if another can move in its place.
+//! - Other ties are broken by hashes. In numeric order the same nodes would be grouped repeatedly, and two failures would
 //!   take the majority from twice as many partitions.
 
 mod flow;
@@ -221,6 +222,11 @@ fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
     if is_small_enough(high) { high } else { low }
 }
 
+/// The partition of slot 0, in which a server gathers keys. It may have all of them, so it is the last to move.
+pub(crate) fn gathered() -> PartitionId {
+    PartitionId::of_slot(0)
+}
+
 /// The cost of a second replica in one zone. It exceeds that of all moves, so every zone is used before any is shared.
 const SHARED_ZONE_COST: i32 = 16_384;
 
@@ -252,7 +258,8 @@ fn assign(nodes: &[(NodeId, &Role)], limits: &Limits, fair: &[f64], before: &Own
         }
         let kept = before.of(all[at]);
         for number in shuffled(nodes.len(), !seed) {
-            let cost = i32::from(!kept.contains(&nodes[number].0));
+            let move_cost = if all[at] == gathered() { 2 } else { 1 };
+            let cost = if kept.contains(&nodes[number].0) { 0 } else { move_cost };
             used[at * nodes.len() + number] = flow.add_arc(zone_at(at, zone_of[number]), node_at(number), 1, cost);
         }
     }

@@ -11,8 +11,6 @@ x-node: &node
 
 x-settings: &settings
   DOTTED_REQUIREPASS: ${DOTTED_PASSWORD:?set DOTTED_PASSWORD to the password for clients}
-  # The peer port is reachable only on this file's own network.
-  DOTTED_UNPROTECTED: "yes"
   # The nodes found a cluster only if all three are new.
   DOTTED_JOIN: "n1:16379,n2:16379,n3:16379"
 

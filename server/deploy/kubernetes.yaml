@@ -3,7 +3,7 @@
 #   kubectl create secret generic dotted --from-literal=password=SECRET
 #   kubectl apply -f server/deploy/kubernetes.yaml
 #
-# Clients connect to dotted:6379. The peer port has no TLS here, so the network policy admits only the nodes to it.
+# Clients connect to dotted:6379. Nodes prove the password to each other, but have no TLS here, so the network policy admits only them to the peer port.
 # Prometheus scrapes /metrics on the port "metrics", with the password as HTTP Basic credentials of the user default.
 apiVersion: v1
 kind: Service
@@ -86,11 +86,8 @@ spec:
             - {name: DOTTED_REQUIREPASS, valueFrom: {secretKeyRef: {name: dotted, key: password}}}
             # The pods found a cluster once this name lists three (DOTTED_REPLICAS), and all that it lists are new.
             - {name: DOTTED_JOIN, value: "dotted-peers:16379"}
-            # With replicas: 1, it lists only the pod itself.
-            - {name: DOTTED_FOUND_ALONE_AFTER, value: "20"}
             # A pod that has lost its volume takes its old place.
             - {name: DOTTED_REPLACE_SAME_NAME, value: "yes"}
-            - {name: DOTTED_UNPROTECTED, value: "yes"}
             - {name: DOTTED_HTTP, value: "0.0.0.0:8001"}
             # These fit the resources below. Data beyond the cache is read from disk.
             - {name: DOTTED_WORKERS, value: "1"}

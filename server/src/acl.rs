@@ -10,6 +10,7 @@ mod catalog;
 pub(crate) mod cluster_users;
 mod commands;
 mod file;
+mod last_load;
 mod layers;
 mod log;
 mod patterns;
@@ -25,21 +26,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 pub(crate) use access::Access;
 pub(crate) use access::{Denied, Required};
 pub(crate) use catalog::{CATEGORIES, Catalog, CommandId};
-pub(crate) use layers::Source;
+pub(crate) use layers::Load;
 pub(crate) use log::{AclLog, LogContext};
 pub use rights::Rights;
-pub(crate) use user::Definition;
 pub use user::User;
+pub(crate) use user::{Definition, hash as hash_password};
 
-use crate::acl::cluster_users::{ClusterUsers, Entry};
-use crate::acl::layers::Layers;
+use crate::acl::cluster_users::{ClusterUsers, Entry, State};
+use crate::acl::last_load::LastLoad;
+use crate::acl::layers::{Definitions, Layers};
 use crate::config::ServeOptions;
 use crate::error::Error;
 
 /// The user of unauthenticated connections.
 pub(crate) const DEFAULT: &str = "default";
-/// The maximum number of users.
-const MAX_USERS: usize = 65_536;
 
 /// The users of a node.
 pub struct Acl {
@@ -51,7 +51,10 @@ pub struct Acl {
     /// Its lock also serializes the changes of `users`.
     layers: Mutex<Layers>,
     file: Option<PathBuf>,
-    save_lock: Mutex<()>,
+    /// `None` for an in-memory node.
+    directory: Option<PathBuf>,
+    /// Its lock also serializes the writes of the ACL file.
+    last_load: Mutex<Option<LastLoad>>,
     /// The log of denied commands and logins.
     pub(crate) log: AclLog,
 }
@@ -61,6 +64,8 @@ pub(crate) struct ChangedUser {
     pub(crate) user: Arc<User>,
     /// Whether it was removed, so that all its clients must go.
     pub(crate) is_logged_out: bool,
+    /// The time, in microseconds, from which this node may have checked logins against an outdated definition.
+    pub(crate) outdated_from: u64,
 }
 
 impl Acl {
@@ -75,25 +80,58 @@ impl Acl {
         let file = options.aclfile.clone();
         let own = BTreeMap::from([(DEFAULT.to_owned(), definition.clone())]);
         let layers = Mutex::new(Layers { own, ..Layers::default() });
+        let directory = (!options.is_in_memory()).then(|| options.data.clone());
+        let last_load = directory.as_deref().and_then(LastLoad::read);
+        let last_hash = last_load.as_ref().and_then(|last| last.requirepass_hash.clone());
         let acl = Self {
             users,
             default,
             default_fallback: definition,
             layers,
             file,
-            save_lock: Mutex::new(()),
+            directory,
+            last_load: Mutex::new(last_load),
             log: AclLog::default(),
         };
         if let Some(path) = &acl.file {
             let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
             acl.apply_file(loaded, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
-            if let Some(password) = &options.requirepass
-                && acl.authenticate(DEFAULT.as_bytes(), password.as_bytes()).is_none()
-            {
-                tracing::warn!("--requirepass is not a valid password: {} defines the user default", path.display());
+            // An old flag may be outdated by `ACL SETUSER` and `ACL SAVE`, which must not keep the node from starting.
+            if acl.hides_requirepass() && last_hash != acl.requirepass_hash() {
+                let why = format!("{} gives the user default other passwords: remove one of the two", path.display());
+                return Err(Error::Setting("--requirepass".to_owned(), why));
             }
         }
         Ok(acl)
+    }
+
+    fn requirepass_hash(&self) -> Option<String> {
+        self.default_fallback.passwords().first().cloned()
+    }
+
+    /// Returns whether `--requirepass` is given, and is no password of the user `default`.
+    pub(crate) fn hides_requirepass(&self) -> bool {
+        self.requirepass_hash().is_some_and(|hash| !self.default.definition().accepts_hash(&hash))
+    }
+
+    /// Returns the hashes of the passwords that admit a node: `--requirepass` while it is valid, and those of the users who could give
+    /// themselves every permission anyway.
+    pub(crate) fn administrator_hashes(&self) -> Vec<String> {
+        let mut hashes = Vec::new();
+        if !self.hides_requirepass() {
+            hashes.extend(self.requirepass_hash());
+        }
+        let set_user = Required { command: Catalog::get().find("acl|setuser"), ..Required::default() };
+        for user in [self.default_user()].into_iter().chain(self.users()) {
+            let definition = user.definition();
+            for hash in definition.passwords() {
+                if definition.rights.check(&set_user).is_ok() && definition.accepts_hash(hash) && !hashes.contains(hash)
+                {
+                    hashes.push(hash.clone());
+                }
+            }
+        }
+        hashes
     }
 
     fn layers(&self) -> MutexGuard<'_, Layers> {
@@ -129,128 +167,139 @@ impl Acl {
         self.users.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// Returns each user that is in force or that the cluster has removed, with its source.
-    pub(crate) fn sources(&self) -> Vec<(String, Source, Option<Definition>)> {
+    /// Returns each user that is in force or that the cluster has removed, and whether the cluster is its source.
+    pub(crate) fn sources(&self) -> Vec<(String, bool, Option<Definition>)> {
         let layers = self.layers();
-        layers.names().into_iter().map(|name| (name.clone(), layers.source(&name), layers.definition(&name))).collect()
+        layers
+            .names()
+            .into_iter()
+            .map(|name| (name.clone(), layers.is_of_cluster(&name), layers.definition(&name)))
+            .collect()
     }
 
-    /// Puts the definition of a user in force. Returns whether an existing user was changed or removed.
-    fn publish(&self, layers: &Layers, name: &str) -> bool {
+    /// Returns the names in this node's file.
+    pub(crate) fn own_names(&self) -> Vec<String> {
+        self.layers().own.keys().filter(|name| *name != DEFAULT).cloned().collect()
+    }
+
+    /// Puts the definition of a user in force.
+    fn publish(&self, layers: &Layers, name: &str) {
         match (self.user(name), layers.definition(name)) {
-            (Some(user), Some(definition)) if *user.definition() == definition => false,
-            (Some(user), Some(definition)) => {
-                user.define(definition);
-                true
-            }
+            (Some(user), Some(definition)) if *user.definition() == definition => {}
+            (Some(user), Some(definition)) => user.define(definition),
             (Some(user), None) => {
                 self.users.write().unwrap_or_else(PoisonError::into_inner).remove(name);
                 user.log_out();
-                true
             }
             (None, Some(definition)) => {
                 let user = Arc::new(User::new(name, definition));
                 self.users.write().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), user);
-                false
             }
-            (None, None) => false,
+            (None, None) => {}
         }
     }
 
-    /// Creates or changes a user at this node. Changes nothing if a rule is invalid.
-    pub(crate) fn set(&self, name: &str, rules: &[&[u8]]) -> Result<Arc<User>, String> {
-        let mut layers = self.layers();
-        let mut definition = layers.definition(name).unwrap_or_default();
-        definition.apply_all(rules)?;
-        if self.user(name).is_none() && self.users.read().unwrap_or_else(PoisonError::into_inner).len() >= MAX_USERS {
-            return Err(format!("too many users: the limit is {MAX_USERS}"));
-        }
-        layers.overrides.insert(name.to_owned(), Some(definition));
-        self.publish(&layers, name);
-        Ok(self.user(name).expect("it has a definition"))
-    }
-
-    /// Removes a user at this node, and returns whether it existed. `default` is never removed.
-    pub(crate) fn remove(&self, name: &str) -> bool {
-        let mut layers = self.layers();
-        if name == DEFAULT || layers.definition(name).is_none() {
-            return false;
-        }
-        if layers.own.contains_key(name) || layers.cluster.contains_key(name) {
-            layers.overrides.insert(name.to_owned(), None);
-        } else {
-            layers.overrides.remove(name);
-        }
-        self.publish(&layers, name)
-    }
-
-    /// Replaces this node's own users with those of a file. Returns the names of the users that were removed or changed.
-    fn replace(&self, mut loaded: BTreeMap<String, Definition>) -> Vec<String> {
+    /// Replaces this node's own users with those of a file.
+    fn replace(&self, mut loaded: Definitions) {
         let mut layers = self.layers();
         loaded.entry(DEFAULT.to_owned()).or_insert_with(|| self.default_fallback.clone());
         let mut names = layers.names();
         names.extend(loaded.keys().cloned());
         layers.own = loaded;
-        layers.overrides.clear();
-        names.into_iter().filter(|name| self.publish(&layers, name)).collect()
+        for name in names {
+            self.publish(&layers, &name);
+        }
     }
 
-    /// Returns the cluster's entry for a user after these rules. A user that the cluster does not know yet starts as this
-    /// node's own, if it has one.
-    pub(crate) fn edit_entry(
-        &self,
-        known: Option<Entry>,
-        name: &str,
-        rules: &[&[u8]],
-        now: u64,
-    ) -> Result<Entry, String> {
-        let (created_at, mut definition) = match known {
-            Some(Entry::Defined { created_at, definition }) => (created_at, definition),
-            Some(Entry::Removed) => (now, Definition::default()),
-            Some(Entry::Unset) | None => (now, self.layers().definition(name).unwrap_or_default()),
-        };
+    /// Returns a user's definition after these rules. A user that the cluster does not know yet starts as this node's own, if it has one.
+    pub(crate) fn edited(&self, name: &str, rules: &[&[u8]]) -> Result<Definition, String> {
+        let layers = self.layers();
+        let mut definition = layers.definition(name).unwrap_or_default();
         definition.apply_all(rules)?;
-        if name == DEFAULT && definition.is_open() && !self.layers().own[DEFAULT].is_open() {
-            return Err(
-                "this node's flags or ACL file protect the user default, and the cluster cannot undo that".into()
-            );
+        if name == DEFAULT && definition.is_open() && !layers.own[DEFAULT].is_open() {
+            return Err("this node's flags or ACL file protect the user default, and a command cannot undo that".into());
         }
-        Ok(Entry::Defined { created_at, definition })
+        Ok(definition)
     }
 
     /// Puts the cluster's users in force, and returns those that have changed.
     pub(crate) fn apply_cluster_users(&self, users: &ClusterUsers) -> Vec<ChangedUser> {
         let mut layers = self.layers();
+        let revisions = users.revisions();
+        let applied = std::mem::replace(&mut layers.revisions, revisions.clone());
+        let forgotten = applied.keys().filter(|name| !revisions.contains_key(*name));
+        let written = revisions.keys().filter(|name| applied.get(*name) != revisions.get(*name));
+
         let mut changed = Vec::new();
-        for (name, revision) in users.revisions() {
-            if layers.revisions.insert(name.clone(), revision) == Some(revision) {
-                continue;
-            }
-            let known = self.user(&name);
-            let is_other_user = layers.set_cluster_entry(&name, users.get(&name).unwrap_or(Entry::Unset));
-            self.publish(&layers, &name);
+        for name in forgotten.chain(written) {
+            let known = self.user(name);
+            let entry = users.get(name);
+            let before = match &entry {
+                Some(entry) => layers.cluster.insert(name.clone(), entry.clone()),
+                None => layers.cluster.remove(name),
+            };
+            self.publish(&layers, name);
             let Some(user) = known else { continue };
+
+            // This node may have missed the removal between two users of one name.
+            let created_at = |entry: &Entry| entry.definition().map(|_| entry.stamp.created_at);
+            let creations = before.as_ref().and_then(created_at).zip(entry.as_ref().and_then(created_at));
+            let is_other_user = creations.is_some_and(|(one, other)| one != other);
             if is_other_user {
                 user.log_out();
             }
-            changed.push(ChangedUser { user, is_logged_out: is_other_user || self.user(&name).is_none() });
+            // If it has missed a change, the time of that is unknown.
+            let last_change = before.map_or(0, |before| before.stamp.changed_at);
+            let next = entry.filter(|entry| entry.stamp.follows == Some(last_change));
+            let outdated_from = next.map_or(0, |entry| entry.stamp.changed_at);
+            changed.push(ChangedUser {
+                user,
+                is_logged_out: is_other_user || self.user(name).is_none(),
+                outdated_from,
+            });
         }
         changed
     }
 
-    /// Reloads the ACL file. Returns the names of the users that were removed or changed.
-    pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
+    /// Reads the ACL file again. [`Acl::changes_for_cluster`] then says where the cluster hides it.
+    pub(crate) fn read_file(&self, load: Load) -> Result<(), String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         let loaded = file::read(path)?;
-        let is_protected = !self.layers().users_of_file()[DEFAULT].is_open();
-        if !may_open && is_protected && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
+        let is_protected = !self.layers().own[DEFAULT].is_open();
+        if load == Load::Changes && is_protected && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             return Err("the file would let clients in without a password: use ACL LOAD if that is intended".to_owned());
         }
         self.apply_file(loaded, path)
     }
 
+    fn last_load(&self) -> MutexGuard<'_, Option<LastLoad>> {
+        self.last_load.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the states that the cluster's entries need, so that they hide nothing that is new in this node's file or flag.
+    pub(crate) fn changes_for_cluster(&self, load: Load) -> Vec<(String, State)> {
+        // Nothing is new to a new node. Its file may be older than the cluster's users.
+        let Some(last) = self.last_load().clone() else { return Vec::new() };
+        self.layers().changes_for_cluster(&last.users, load)
+    }
+
+    /// Records that this node's own users have been applied.
+    pub(crate) fn finish_load(&self) {
+        let mut last_load = self.last_load();
+        let current = LastLoad { requirepass_hash: self.requirepass_hash(), users: self.layers().own.clone() };
+        if let Some(directory) = self.directory.as_ref().filter(|_| last_load.as_ref() != Some(&current))
+            && let Err(why) = current.write(directory)
+        {
+            tracing::warn!(
+                "cannot record the users in {}, so the next start applies them again: {why}",
+                directory.display()
+            );
+        }
+        *last_load = Some(current);
+    }
+
     /// Applies the users of the file, unless that would undo `--requirepass`. Warns if it leaves the node open.
-    fn apply_file(&self, loaded: BTreeMap<String, Definition>, path: &Path) -> Result<Vec<String>, String> {
+    fn apply_file(&self, loaded: Definitions, path: &Path) -> Result<(), String> {
         if loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             if !self.default_fallback.is_open() {
                 let why = "its user default needs no password, but --requirepass sets one: remove one of the two";
@@ -261,21 +310,24 @@ impl Acl {
                 path.display()
             );
         }
-        Ok(self.replace(loaded))
+        self.replace(loaded);
+        Ok(())
     }
 
-    /// Writes this node's own users to the file.
+    /// Writes the users that are in force to the file.
     pub(crate) fn save(&self) -> Result<(), String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         // The lock of the layers is not held meanwhile, because the network thread takes it.
-        let _guard = self.save_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let saved = self.layers().users_of_file();
+        let guard = self.last_load();
+        let saved: Definitions = self.sources().into_iter().filter_map(|(name, _, it)| Some((name, it?))).collect();
         let users: Vec<Arc<User>> = saved.iter().map(|(name, it)| Arc::new(User::new(name, it.clone()))).collect();
         file::write(path, &users).map_err(|why| {
             tracing::error!("cannot save the users to {}: {why}", path.display());
             "There was an error trying to save the ACLs. Please check the server logs for more information".to_owned()
         })?;
         self.layers().own = saved;
+        drop(guard);
+        self.finish_load();
         Ok(())
     }
 }

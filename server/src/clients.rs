@@ -23,7 +23,8 @@ use replica::Namespace;
 use tokio::sync::Notify;
 
 use crate::acl::DEFAULT;
-use crate::clients::pubsub::Subscriber;
+use crate::clients::pubsub::{Messages, Subscriber};
+use crate::config::OutputLimits;
 
 #[doc(hidden)]
 pub use ConnectionPermit as Seat;
@@ -40,7 +41,7 @@ pub struct Client {
     /// The time at which it connected.
     pub since: Instant,
     /// Notified to close the connection.
-    pub kill: Notify,
+    pub kill: Arc<Notify>,
     /// The queue for push messages.
     pub inbox: Subscriber,
     state: Mutex<ClientState>,
@@ -57,6 +58,8 @@ pub struct Client {
     is_blocked: AtomicBool,
     /// The seconds since it was last active. It is far below 0 while a command is in flight.
     idle_s: AtomicI64,
+    /// The seconds for which its unread output has been above the soft limit.
+    behind_s: AtomicU64,
 }
 
 /// Marks a client as blocked until dropped.
@@ -68,10 +71,21 @@ impl Drop for BlockedGuard {
     }
 }
 
+/// The credentials with which a client was let in.
+#[derive(Clone, Debug)]
+pub(crate) struct Login {
+    pub(crate) at_micros: u64,
+    /// Empty if it needed no password.
+    pub(crate) password_hash: String,
+}
+
 #[derive(Clone, Debug, Default)]
 struct ClientState {
     name: String,
     user: String,
+    login: Option<Login>,
+    /// While its own command changes users: whether that has revoked it.
+    is_revoked_by_itself: Option<bool>,
     command: &'static str,
     /// The start time of the last command, if there was one.
     at: Option<Instant>,
@@ -105,7 +119,7 @@ impl Client {
             address,
             local_address,
             since: Instant::now(),
-            kill: Notify::new(),
+            kill: Arc::clone(&inbox.kill),
             inbox,
             state: Mutex::new(state),
             is_closed: AtomicBool::new(false),
@@ -115,6 +129,7 @@ impl Client {
             queued_commands: AtomicI64::new(-1),
             is_blocked: AtomicBool::new(false),
             idle_s: AtomicI64::new(0),
+            behind_s: AtomicU64::new(0),
         }
     }
 
@@ -227,6 +242,29 @@ impl Client {
         self.with(|state| user.clone_into(&mut state.user));
     }
 
+    pub(crate) fn set_login(&self, login: Option<Login>) {
+        self.with(|state| state.login = login);
+    }
+
+    pub(crate) fn login(&self) -> Option<Login> {
+        self.with(|state| state.login.clone())
+    }
+
+    /// Closes the connection, because its user may no longer have it.
+    pub(crate) fn revoke(&self) {
+        self.with(|state| match &mut state.is_revoked_by_itself {
+            Some(is_revoked) => *is_revoked = true,
+            None => self.kill.notify_one(),
+        });
+    }
+
+    /// Runs this client's change of users, and returns whether that has revoked it. The caller then closes it, after the reply.
+    pub(crate) fn change_users<T>(&self, change: impl FnOnce() -> T) -> (T, bool) {
+        self.with(|state| state.is_revoked_by_itself = Some(false));
+        let outcome = change();
+        (outcome, self.with(|state| state.is_revoked_by_itself.take()) == Some(true))
+    }
+
     pub(crate) fn user_name(&self) -> String {
         self.with(|state| state.user.clone())
     }
@@ -333,6 +371,9 @@ pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
     buffered_bytes: AtomicU64,
     permits: Arc<AtomicU64>,
+    output_limits: Mutex<OutputLimits>,
+    /// The hard limit of the class `pubsub`, which every push queue checks.
+    max_backlog_bytes: Arc<AtomicU64>,
 }
 
 /// One of the `maxclients` connection slots. Dropping it frees the slot.
@@ -413,6 +454,38 @@ impl Clients {
                 u64::try_from(client.idle_s.fetch_add(1, Ordering::Relaxed)).is_ok_and(|idle_s| idle_s >= limit_s);
             if is_idle && client.with(|state| state.subscriptions == [0; 3] && state.role.is_empty()) {
                 client.kill.notify_one();
+            }
+        }
+    }
+
+    pub(crate) fn output_limits(&self) -> OutputLimits {
+        *self.output_limits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_output_limits(&self, limits: OutputLimits) {
+        *self.output_limits.lock().unwrap_or_else(PoisonError::into_inner) = limits;
+        self.max_backlog_bytes.store(limits.pubsub().hard_bytes, Ordering::Relaxed);
+    }
+
+    /// Creates the push queue of a client.
+    pub(crate) fn new_inbox(&self, id: u64) -> (Subscriber, Messages) {
+        Subscriber::with_limit(id, Arc::clone(&self.max_backlog_bytes))
+    }
+
+    /// Disconnects the clients whose unread output is over their limit. Call it once a second.
+    pub(crate) fn close_slow_readers(&self) {
+        let limits = self.output_limits();
+        for client in self.all() {
+            let limit = if client.is_of(ClientType::Pubsub) { limits.pubsub() } else { limits.normal() };
+            let bytes = client.with(|state| state.buffers[3] as u64) + client.inbox.queued_bytes();
+            let is_over = |limit_bytes: u64| limit_bytes > 0 && bytes > limit_bytes;
+            if !is_over(limit.soft_bytes) {
+                client.behind_s.store(0, Ordering::Relaxed);
+            }
+            let has_lagged =
+                is_over(limit.soft_bytes) && client.behind_s.fetch_add(1, Ordering::Relaxed) >= limit.soft_s;
+            if has_lagged || is_over(limit.hard_bytes) {
+                client.inbox.overflow();
             }
         }
     }

@@ -25,7 +25,7 @@
 //! | `authorize`, `reach` | ACL checks; the slots that a call can use |
 //! | `direct`, `rounds`, `slot_moves` | Execution without requests, on a single node; windows of requests; moving keys between slots |
 //! | `events`, `timing` | Keyspace notifications; the slow log and the causes of delays |
-//! | `audit` | Logs who has flushed, or changed the cluster |
+//! | `audit`, `metadata_edits` | Logs who has flushed, or changed the cluster; shares such a change |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
 
@@ -47,6 +47,7 @@ pub(crate) mod feed_reader;
 pub(crate) mod holding;
 pub(crate) mod limits;
 pub mod map_reduce;
+mod metadata_edits;
 mod monitoring;
 mod one_state;
 pub(crate) mod prefetch;

@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub mod help;
 pub mod notify_flags;
+pub(crate) mod output_limits;
 pub mod redis;
 mod resolve;
 pub(crate) mod save;
@@ -32,6 +33,7 @@ use crate::os::logging::{self, LogFormat};
 use crate::storage::disk::Durability;
 use crate::storage::engine::EngineKind;
 
+pub use output_limits::OutputLimits;
 pub use resolve::Bind;
 pub use save::SavePoints;
 pub use settings::{Config, Setting};
@@ -246,6 +248,10 @@ pub struct ServeOptions {
     /// The keys to evict when the node is over --maxmemory or --maxdisk.
     #[arg(long, value_enum, ignore_case = true, default_value_t = EvictionPolicy::Noeviction)]
     pub maxmemory_policy: EvictionPolicy,
+    /// As in Redis: disconnect a client of a class (normal or pubsub) whose unread output exceeds the hard limit, or the soft
+    /// limit for so many seconds. 0: no limit.
+    #[arg(long, default_value = "pubsub 32mb 8mb 60", value_name = "CLASS HARD SOFT SECONDS ..")]
+    pub client_output_buffer_limit: OutputLimits,
     /// The names under which SENTINEL MASTERS lists this node, separated by commas.
     #[arg(long, default_value = "mymaster", value_name = "NAMES", value_parser = Label)]
     pub sentinel_master: String,
@@ -267,12 +273,11 @@ pub struct ServeOptions {
     /// coordinate and form the quorums, and other zones receive writes asynchronously.
     #[arg(long, default_value = "cluster", ignore_case = true, value_parser = zones::locality())]
     pub locality: Locality,
-    /// Keep all keys in one slot, also when the cluster has more nodes than replicas. One core of each owner then does all
-    /// the work. The first node of a cluster sets this at its first start; DOT.SLOTS changes it later.
+    /// Keep all keys in one slot, also on a single node. One core of each owner then does all the work. The first node of a cluster sets this at its first start; DOT.SLOTS changes it later.
     #[arg(long)]
     pub one_slot: bool,
-    /// Keep the keys spread over all slots, to use all cores or to grow soon. By default a cluster has them in one slot,
-    /// with the order and atomicity of one Redis, until it has more nodes than replicas. The first node of a cluster sets
+    /// Keep the keys spread over all slots, to use all cores and nodes. By default a cluster has them in one slot,
+    /// with the order and atomicity of one Redis. The first node of a cluster sets
     /// this before a second one joins; DOT.SLOTS changes it later.
     #[arg(long, conflicts_with = "one_slot")]
     pub spread_keys: bool,
@@ -316,12 +321,15 @@ pub struct ServeOptions {
     /// The log format: one line of text, or one line of JSON, per event.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
-    /// Require this password from clients (AUTH). It is the password of the user default.
+    /// Require this password from clients (AUTH). It is the password of the user default, and nodes prove it to join.
     #[arg(long, value_name = "PASSWORD", env = "DOTTED_REQUIREPASS", hide_env_values = true, value_parser = NonEmptyStringValueParser::new())]
     pub requirepass: Option<String>,
     /// Read the password of --requirepass from the first line of this file.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
+    /// The secret that a node without a certificate must prove to join [default: the password].
+    #[arg(long, value_name = "SECRET", env = "DOTTED_CLUSTER_SECRET", hide_env_values = true, value_parser = NonEmptyStringValueParser::new())]
+    pub cluster_secret: Option<String>,
     /// no: accept remote clients even if no password is set. Unlike --unprotected, it does not admit remote nodes.
     #[arg(long, value_name = "yes|no", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     pub protected_mode: Option<bool>,
@@ -329,7 +337,7 @@ pub struct ServeOptions {
     /// too.
     #[arg(long, value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
-    /// Accept remote clients even if no password is set, and remote nodes without certificates.
+    /// While no password is set, accept clients and nodes from any machine.
     #[arg(long)]
     pub unprotected: bool,
     /// Allow DOT.FAULT to cut and heal this node's links. For demos and tests only.
@@ -403,12 +411,12 @@ impl ServeOptions {
 /// The action that a node takes at startup if its data is damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum WhenDamaged {
-    /// Move the damaged data aside. Fetch what other members hold from them, keep whatever is readable of the rest, and
-    /// report the loss.
+    /// Move the damaged data aside. Fetch what other members hold from them, and keep whatever is readable of the rest.
+    /// If that has lost writes, serve no key until an operator accepts the loss.
     #[default]
     Recover,
-    /// Move the damaged data aside and keep all of it that is readable, whatever other members hold. Use this if the
-    /// others are permanently lost.
+    /// Move the damaged data aside and keep all of it that is readable, whatever other members hold, and serve it at once.
+    /// Use this if the others are permanently lost.
     Repair,
     /// Leave the data unchanged and do not start.
     Refuse,

@@ -34,7 +34,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
@@ -47,7 +47,6 @@ pub(crate) use crate::http::sync::serve_local_devices;
 use crate::net::tls::{Duplex, TLS_TIMEOUT};
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
-use crate::node::ready::{wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
 
 /// The maximum number of open connections. Further ones wait to be accepted.
@@ -131,15 +130,10 @@ pub(crate) struct Listener<L> {
 
 /// Serves the listeners, if there are any, on a dedicated thread, so that large requests do not block a worker.
 ///
-/// Health checks are served at once. Other requests wait until the caller signals, through the returned sender, that
-/// the node accepts clients.
-pub(crate) fn start(
-    node: &Arc<Node>,
-    listeners: Vec<Listener<std::net::TcpListener>>,
-) -> Result<oneshot::Sender<()>, Error> {
-    let (ready, on_ready) = oneshot::channel();
+/// Health checks are served at once. Other requests wait until the node accepts clients.
+pub(crate) fn start(node: &Arc<Node>, listeners: Vec<Listener<std::net::TcpListener>>) -> Result<(), Error> {
     if listeners.is_empty() {
-        return Ok(ready);
+        return Ok(());
     }
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
     let to_async = |Listener { listener, uses_tls, is_for_devices }| {
@@ -156,16 +150,7 @@ pub(crate) fn start(
         let _runtime = runtime.enter();
         LocalSet::new().block_on(&runtime, async move {
             let commands = Commands::start(&node);
-            let limit = ConcurrencyLimit::default();
-            let app = App { node: Arc::clone(&node), commands, limit: limit.clone() };
-            let start_up = async {
-                // If the signal never comes, the process is exiting.
-                let _ = on_ready.await;
-                wait_for_contact(&node).await;
-                wait_for_decisions(&node).await;
-                limit.start();
-                std::future::pending::<()>().await;
-            };
+            let app = App { node: Arc::clone(&node), commands, limit: ConcurrencyLimit::default() };
             let new_permits = || Arc::new(Semaphore::new(file_limit::for_others(MAX_CONNECTIONS)));
             let permits = new_permits();
             let accepting = listeners.into_iter().map(|it| match it.is_for_devices {
@@ -175,16 +160,14 @@ pub(crate) fn start(
             let guard = Drain::listener_guard(&node);
             tokio::select! {
                 _ = join_all(accepting) => {}
-                () = start_up => {}
-                () = node.drain.reached(Stage::Closing) => limit.close_if_not_started(),
+                () = node.drain.reached(Stage::Closing) => {}
             }
             drop(guard);
             // The listeners are closed. Connections close after their responses.
             node.threads.stopped().await;
         });
     };
-    threads.spawn(std::thread::Builder::new().name("http".to_owned()), body)?;
-    Ok(ready)
+    threads.spawn(std::thread::Builder::new().name("http".to_owned()), body)
 }
 
 async fn serve(

@@ -46,7 +46,7 @@ effective setting and its source. CONFIG SET changes quorums, limits and timeout
 
 Examples:
   dotted serve                                        one node on 127.0.0.1:6379, data in ./dotted-data
-  dotted serve --listen 10.0.0.2:6379 --requirepass SECRET --unprotected --join 10.0.0.1:16379
+  dotted serve --listen 10.0.0.2:6379 --requirepass SECRET --join 10.0.0.1:16379
                                                       join a cluster on a trusted network (otherwise use TLS)
   dotted serve --config /etc/dotted.toml --print-config
   dotted serve /etc/redis/redis.conf --port 6380      with the settings of a Redis";

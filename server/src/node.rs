@@ -17,10 +17,14 @@ pub(crate) mod feeds;
 pub(crate) mod frozen;
 pub(crate) mod holdings;
 pub(crate) mod interests;
+pub(crate) mod large_writes;
+pub(crate) mod losses;
 pub mod mailbox;
 pub(crate) mod membership;
 pub(crate) mod memory;
+pub(crate) mod metadata_lock;
 pub(crate) mod notify;
+pub(crate) mod peer_trust;
 pub(crate) mod publish;
 pub(crate) mod queries;
 pub(crate) mod quotas;
@@ -250,6 +254,7 @@ pub(crate) struct WorkerHandle {
     pub(crate) inbox: UnboundedSender<ToWorker>,
     /// Whether its disk backlog is over the limit.
     pub(crate) is_busy: AtomicBool,
+    pub(crate) large_writes: replica::LargeWrites,
 }
 
 /// The data directory's files beside the records, and the upkeep of the records.

@@ -10,6 +10,7 @@ pub mod fault;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod lane;
+pub(crate) mod proof;
 pub(crate) mod queries;
 pub(crate) mod reader;
 pub(crate) mod sequence;
@@ -351,6 +352,11 @@ impl Peers {
         self.common_capabilities().has(wanted)
     }
 
+    /// Returns whether this node dials that one.
+    pub(crate) fn has_link(&self, node: NodeId) -> bool {
+        self.links().contains_key(&node)
+    }
+
     /// Returns whether a node is connected, and has these capabilities.
     pub(crate) fn has(&self, node: NodeId, wanted: Capabilities) -> bool {
         self.links().get(&node).is_some_and(|link| link.requests.capabilities().has(wanted))
@@ -397,6 +403,10 @@ impl Peers {
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.links().values().map(|link| link.requests.queued_bytes() + link.bulk.queued_bytes()).sum()
+    }
+
+    pub(crate) fn queued_bytes_for(&self, node: NodeId) -> usize {
+        self.links().get(&node).map_or(0, |link| link.requests.queued_bytes() + link.bulk.queued_bytes())
     }
 
     /// The faults in force.

@@ -11,13 +11,13 @@ struct Release {
     devices: &'static [&'static str],
 }
 
-/// Releases 0.1.0 to 0.5.0.
+/// The releases whose data and devices the tests use, and the one from which nodes upgrade.
 const ALL: [Release; 5] = [
     Release { commit: "617f1f0", devices: &[] },
     Release { commit: "9bbccc8", devices: &["device"] },
     Release { commit: "f53710d", devices: &["device", "typed_device", "stuck_device"] },
     Release { commit: "e7cbd601", devices: &["device"] },
-    Release { commit: "e7b97625", devices: &[] },
+    Release { commit: "24a699dd", devices: &[] },
 ];
 
 /// The folder of the programs, whose names end in their commits.

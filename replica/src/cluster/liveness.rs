@@ -26,6 +26,9 @@ pub(super) struct PeerLink {
 impl Cluster {
     /// Handles a new connection to a node, which may not know this one yet.
     pub fn linked(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
+        if self.members.are_yet_to_join() {
+            self.seeds.insert(node);
+        }
         out.push(ClusterAction::Send(node, self.heartbeat(node, now_ms)));
         self.send_list(node, out);
     }
@@ -90,6 +93,10 @@ impl Cluster {
         self.publish(now_ms, out);
         self.repeat_probes(now_ms, out);
         self.commit_equal_shares(now_ms, out);
+        // A seed is not in this node's list, so no heartbeat would make up for a lost introduction.
+        if self.members.are_yet_to_join() {
+            self.seeds.clone().into_iter().for_each(|seed| self.linked(seed, now_ms, out));
+        }
         let digest = self.digest();
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me && self.watches(**node)) {
             let hears_you = self.is_receiving_from(*node, now_ms);

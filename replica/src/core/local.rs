@@ -12,6 +12,7 @@ pub(super) mod durability;
 mod expiry_queue;
 pub(super) mod intake;
 pub(super) mod jobs;
+pub(super) mod large_writes;
 pub(super) mod read_budget;
 mod reports;
 pub(super) mod totals;
@@ -65,6 +66,7 @@ pub(super) struct Local {
     pub(super) key_guard: KeyGuard,
     /// Counts the memory held by answers that wait for other nodes or for a flush.
     pub(super) read_budget: ReadBudget,
+    pub(super) large_writes: large_writes::LargeWrites,
 
     /// Counts the views that have changed more than conditions.
     view_count: u64,
@@ -123,6 +125,7 @@ impl Local {
             procedures: Arc::new(NoProcedures),
             key_guard: KeyGuard::default(),
             read_budget: ReadBudget::default(),
+            large_writes: large_writes::LargeWrites::default(),
             view_count: 0,
             last_ticket,
             output: Output::default(),

@@ -6,9 +6,11 @@ mod conflict_index;
 mod eviction;
 mod retractions;
 
+use std::collections::BTreeSet;
+
 use crate::core::local::Local;
 use crate::core::replicate::Replication;
-use crate::id::NodeId;
+use crate::id::{NodeId, PartitionId};
 
 #[derive(Debug, Default)]
 pub(super) struct UpkeepState {
@@ -17,6 +19,8 @@ pub(super) struct UpkeepState {
     expired_keys: u64,
     /// See [`Core::set_late_nodes`](crate::Core::set_late_nodes).
     late_nodes: Vec<NodeId>,
+    /// See [`Core::set_exporting_partitions`](crate::Core::set_exporting_partitions).
+    exporting_partitions: BTreeSet<PartitionId>,
     /// See [`Core::set_moves_keys`](crate::Core::set_moves_keys).
     moves_keys: bool,
     folds_counters: bool,

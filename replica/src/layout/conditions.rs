@@ -70,8 +70,10 @@ impl View {
             && self.detours == before.detours
     }
 
+    /// Returns whether a member has yet to answer this node's ping.
+    #[must_use]
     #[inline]
-    pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
+    pub fn is_overdue(&self, node: NodeId) -> bool {
         self.conditions.overdue.contains(&node)
     }
 
@@ -89,8 +91,9 @@ impl View {
     }
 
     /// Returns whether a member's acknowledgement may never come. A sloppy quorum does not wait for it.
+    #[must_use]
     #[inline]
-    pub(crate) fn is_impaired(&self, node: NodeId) -> bool {
+    pub fn is_impaired(&self, node: NodeId) -> bool {
         self.is_silent(node) || (self.has_stepped_aside(node) && self.condition(node) != Some(Condition::Leaving))
     }
 

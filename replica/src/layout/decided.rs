@@ -205,7 +205,7 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     if lost > 0 && staged.iter().any(|change| matches!(change, Change::Remove(_))) {
         return Err(Refused::NobodyHolds(lost));
     }
-    let before = members.targets();
+    let before = members.owners_before_plan();
     let load_before = before.load();
     let plan = plan(&merged.roles, merged.replicas, &before);
     let layout = Layout { owners: plan.owners.clone(), ..merged };
@@ -222,7 +222,7 @@ impl Proposal {
 
 /// The automatic layout for these roles that needs the fewest moves.
 pub(crate) fn equal_shares(members: &Members, roles: BTreeMap<NodeId, Role>, replicas: u8) -> (Layout, Plan) {
-    let plan = plan(&roles, replicas, &members.targets());
+    let plan = plan(&roles, replicas, &members.owners_before_plan());
     let role_versions = [(AUTO_MARKER, 0)].into();
     (Layout { replicas, roles, role_versions, owners: plan.owners.clone(), ..merged_layout(members) }, plan)
 }

@@ -10,7 +10,7 @@ use crate::digest::{hash_of, mix};
 use crate::id::{ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
 use crate::layout::Replicas;
 use crate::layout::decided::{self, Layout, Layouts};
-use crate::placement::{Owners, Role};
+use crate::placement::{Owners, Role, gathered};
 
 /// The number of replicas of each partition in a new cluster.
 pub const DEFAULT_REPLICAS: u8 = 3;
@@ -240,6 +240,28 @@ impl Members {
         let current: Vec<NodeId> = self.current().map(|(node, _)| *node).collect();
         Owners::from_fn(|partition| {
             ranked(&current, partition).into_iter().take(usize::from(self.replicas.max(1))).collect()
+        })
+    }
+
+    /// The owners from which a plan counts its moves. Until the first layout a newcomer is a target at once, but it does not have
+    /// the [gathered] keys yet, and need not copy them.
+    pub(crate) fn owners_before_plan(&self) -> Owners {
+        let targets = self.targets();
+        if self.layouts.iter().len() > 0 {
+            return targets;
+        }
+        let mut holders: Vec<(&NodeId, &Member)> = self.current().collect();
+        holders.sort_by_cached_key(|(_, member)| {
+            let held = PartitionId::all().filter(|partition| member.filled.contains(*partition)).count();
+            std::cmp::Reverse((member.filled.contains(gathered()), held))
+        });
+        Owners::from_fn(|partition| {
+            let owners = targets.of(partition);
+            if partition == gathered() {
+                holders.iter().take(owners.len()).map(|(node, _)| **node).collect()
+            } else {
+                owners
+            }
         })
     }
 

@@ -2,6 +2,9 @@
 //!
 //! That value is itself a causal map from names to entries, so that concurrent changes of different users are all kept. Concurrent
 //! entries of one user merge so that nobody gains a right: a removal wins, and two definitions give what both allow.
+//!
+//! Only the latest removals are remembered. In place of the others, the value has a *horizon*: the time of the last that it has forgotten.
+//! A user from before the horizon that only a concurrent value has is one of those.
 
 use std::collections::BTreeMap;
 
@@ -13,97 +16,207 @@ use crate::acl::user::Definition;
 /// The name in the cluster metadata. If that overflows in a merge, it keeps the names that sort first.
 pub(crate) const NAME: &[u8] = b"acl";
 
-/// The cluster's entry for a user.
+/// The state of a user in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Entry {
-    /// `created_at` tells this user from an earlier one of its name.
-    Defined {
-        created_at: u64,
-        definition: Definition,
-    },
+pub(crate) enum State {
+    Defined(Definition),
     /// Each node's own definition applies again. It is an entry, so that it wins over a concurrent definition.
     Unset,
     Removed,
 }
 
-/// The stored form of an [`Entry`].
+/// The history of an entry. Times are microseconds of the cluster's clock, and 0 in the entries of release 0.6.0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    /// It tells this user from an earlier one of its name.
+    pub(crate) created_at: u64,
+    pub(crate) changed_at: u64,
+    /// The `changed_at` of the entry that this one has replaced. `None` after a merge.
+    pub(crate) follows: Option<u64>,
+    /// Whether `DOT.ACL` has written it, so that `ACL LOAD` does not undo it.
+    pub(crate) is_lasting: bool,
+}
+
+/// The cluster's entry for a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) state: State,
+    pub(crate) stamp: Stamp,
+}
+
+/// The stored form of a [`State`]. The [`Stamp`] follows it.
 #[derive(Serialize, Deserialize)]
-enum StoredEntry {
+enum StoredState {
     Defined { created_at: u64, rules: ByteString },
     Unset,
     Removed,
 }
 
 impl Entry {
-    fn encode(&self) -> Vec<u8> {
-        let stored = match self {
-            Entry::Defined { created_at, definition } => {
-                StoredEntry::Defined { created_at: *created_at, rules: ByteString(definition.describe()) }
+    /// Returns the entry that replaces `before`.
+    pub(crate) fn after(before: Option<&Entry>, state: State, now: u64, is_lasting: bool) -> Self {
+        let follows = before.map_or(0, |entry| entry.stamp.changed_at);
+        let changed_at = now.max(follows + 1);
+        let stamp = match before {
+            Some(Entry { state: State::Defined(_), stamp }) => {
+                Stamp { changed_at, follows: Some(follows), is_lasting: is_lasting || stamp.is_lasting, ..*stamp }
             }
-            Entry::Unset => StoredEntry::Unset,
-            Entry::Removed => StoredEntry::Removed,
+            _ => Stamp { created_at: changed_at, changed_at, follows: Some(follows), is_lasting },
         };
-        postcard::to_allocvec(&stored).expect("a vector has room")
+        Self { state, stamp }
+    }
+
+    pub(crate) fn definition(&self) -> Option<&Definition> {
+        if let State::Defined(definition) = &self.state { Some(definition) } else { None }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let stored = match &self.state {
+            State::Defined(definition) => {
+                StoredState::Defined { created_at: self.stamp.created_at, rules: ByteString(definition.describe()) }
+            }
+            State::Unset => StoredState::Unset,
+            State::Removed => StoredState::Removed,
+        };
+        postcard::to_allocvec(&(stored, self.stamp)).expect("a vector has room")
     }
 
     /// An entry that this release cannot read gives no rights.
     fn decode(bytes: &[u8]) -> Self {
-        match postcard::from_bytes(bytes) {
-            Ok(StoredEntry::Defined { created_at, rules }) => {
-                Entry::Defined { created_at, definition: Definition::parse(&rules.0).unwrap_or_default() }
-            }
-            Ok(StoredEntry::Unset) => Entry::Unset,
-            Ok(StoredEntry::Removed) | Err(_) => Entry::Removed,
-        }
+        let (stored, stamp) = decode_stored(bytes);
+        let state = match stored {
+            StoredState::Defined { rules, .. } => State::Defined(Definition::parse(&rules.0).unwrap_or_default()),
+            StoredState::Unset => State::Unset,
+            StoredState::Removed => State::Removed,
+        };
+        Self { state, stamp }
     }
 
     fn merge(self, other: Self) -> Self {
-        match (self, other) {
-            (Entry::Removed, _) | (_, Entry::Removed) => Entry::Removed,
-            (Entry::Unset, _) | (_, Entry::Unset) => Entry::Unset,
-            (Entry::Defined { created_at, definition }, Entry::Defined { created_at: other_at, definition: other }) => {
-                Entry::Defined { created_at: created_at.max(other_at), definition: definition.intersection(&other) }
-            }
-        }
+        let state = match (self.state, other.state) {
+            (State::Removed, _) | (_, State::Removed) => State::Removed,
+            (State::Unset, _) | (_, State::Unset) => State::Unset,
+            (State::Defined(one), State::Defined(other)) => State::Defined(one.intersection(&other)),
+        };
+        let stamp = Stamp {
+            created_at: self.stamp.created_at.max(other.stamp.created_at),
+            changed_at: self.stamp.changed_at.max(other.stamp.changed_at),
+            follows: None,
+            is_lasting: self.stamp.is_lasting || other.stamp.is_lasting,
+        };
+        Self { state, stamp }
     }
 }
 
+/// Decodes an entry without parsing its rules, which is slow.
+fn decode_stored(bytes: &[u8]) -> (StoredState, Stamp) {
+    let (stored, rest) = postcard::take_from_bytes(bytes).unwrap_or((StoredState::Removed, &[]));
+    let created_at = if let StoredState::Defined { created_at, .. } = stored { created_at } else { 0 };
+    let unstamped = Stamp { created_at, changed_at: 0, follows: None, is_lasting: true };
+    (stored, postcard::from_bytes(rest).unwrap_or(unstamped))
+}
+
 /// See the [module](self).
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ClusterUsers(Decisions);
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct ClusterUsers {
+    entries: Decisions,
+    horizon: u64,
+}
 
 impl ClusterUsers {
     pub(crate) fn of(metadata: &Decisions) -> Self {
-        let mut users = Decisions::default();
-        for sibling in metadata.of(NAME).filter_map(|value| postcard::from_bytes(value).ok()) {
-            users.merge(&sibling);
+        let siblings: Vec<Self> = metadata.of(NAME).filter_map(Self::decode).collect();
+        if let [only] = &siblings[..] {
+            return only.clone();
         }
-        Self(users)
+        let mut users = Self::default();
+        for sibling in &siblings {
+            let mut entries = sibling.entries.clone();
+            for (name, _) in sibling.entries.iter() {
+                if siblings.iter().any(|other| other.has_forgotten(name, sibling)) {
+                    entries.forget(name);
+                }
+            }
+            users.entries.merge(&entries);
+            users.horizon = users.horizon.max(sibling.horizon);
+        }
+        users
     }
 
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
-        let bytes = postcard::to_allocvec(&self.0).expect("a vector has room");
-        if bytes.len() > MAX_DECISION_BYTES {
-            return Err(too_large());
-        }
-        Ok(bytes)
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (entries, rest) = postcard::take_from_bytes(bytes).ok()?;
+        // Release 0.6.0 forgets nothing.
+        Some(Self { entries, horizon: postcard::from_bytes(rest).unwrap_or(0) })
+    }
+
+    /// Returns whether the user that a concurrent value has under a name is one whose removal this value has forgotten.
+    fn has_forgotten(&self, name: &[u8], concurrent: &Self) -> bool {
+        let own: Vec<u64> = self.entries.of(name).map(|bytes| decode_stored(bytes).1.created_at).collect();
+        concurrent.entries.of(name).map(decode_stored).all(|(stored, stamp)| {
+            // A removal does no harm, unless the name is in use again.
+            let is_harmless = !matches!(stored, StoredState::Defined { .. }) && own.is_empty();
+            stamp.created_at < self.horizon && !own.contains(&stamp.created_at) && !is_harmless
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(self).expect("a vector has room")
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Entry> {
-        self.0.of(name.as_bytes()).map(Entry::decode).reduce(Entry::merge)
+        self.entries.of(name.as_bytes()).map(Entry::decode).reduce(Entry::merge)
     }
 
     /// Returns a number for each name, which changes with each write to it.
     pub(super) fn revisions(&self) -> BTreeMap<String, u64> {
-        self.0.iter().map(|(name, _)| (String::from_utf8_lossy(name).into_owned(), self.0.revision(name))).collect()
+        let mut revisions = BTreeMap::new();
+        for (name, values) in self.entries.iter() {
+            // The dots of a name that was forgotten start over, so they do not tell.
+            let revision = values.fold(0, |seed, value| xxhash_rust::xxh3::xxh3_64_with_seed(value, seed));
+            revisions.insert(String::from_utf8_lossy(name).into_owned(), revision);
+        }
+        revisions
     }
 
-    pub(crate) fn set(&mut self, actor: Actor, name: &str, entry: &Entry) -> Result<(), String> {
-        self.0.decide(actor, name.as_bytes(), Some(&entry.encode())).map_err(|why| match why {
-            Undecided::Name(_) => format!("the name of a cluster's user has at most {MAX_DECISION_NAME_BYTES} bytes"),
-            Undecided::TooMany => format!("the cluster has used all its {MAX_DECISIONS} names of users: use one again"),
-            Undecided::Value(_) | Undecided::TooMuch => too_large(),
-        })
+    /// Sets an entry, and forgets removals if it needs their room. Those of the users that a node's file has are kept.
+    pub(crate) fn set(
+        &mut self,
+        actor: Actor,
+        name: &str,
+        entry: &Entry,
+        is_in_a_file: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), String> {
+        let must_stay = |other: &[u8]| other == name.as_bytes() || is_in_a_file(other);
+        while let Err(why) = self.entries.decide(actor, name.as_bytes(), Some(&entry.encode())) {
+            match why {
+                Undecided::TooMany if self.forget_oldest_removal(&must_stay) => {}
+                Undecided::TooMany => {
+                    return Err(format!("a cluster has at most {MAX_DECISIONS} users beside its ACL files"));
+                }
+                Undecided::Name(_) => return Err(format!("a user's name has at most {MAX_DECISION_NAME_BYTES} bytes")),
+                Undecided::Value(_) | Undecided::TooMuch => return Err(too_large()),
+            }
+        }
+        while self.encode().len() > MAX_DECISION_BYTES {
+            if !self.forget_oldest_removal(&must_stay) {
+                return Err(too_large());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether there was one to forget.
+    fn forget_oldest_removal(&mut self, must_stay: &dyn Fn(&[u8]) -> bool) -> bool {
+        let mut removals = Vec::new();
+        for (name, values) in self.entries.iter().filter(|(name, _)| !must_stay(name)) {
+            let ends = values.map(decode_stored).filter(|(stored, _)| !matches!(stored, StoredState::Defined { .. }));
+            removals.extend(ends.map(|(_, stamp)| (stamp.changed_at.max(stamp.created_at), name)));
+        }
+        let Some((removed_at, name)) = removals.into_iter().min() else { return false };
+        let name = name.to_vec();
+        self.entries.forget(&name);
+        self.horizon = self.horizon.max(removed_at + 1);
+        true
     }
 }
 
@@ -113,6 +226,8 @@ fn too_large() -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use quickcheck::{Arbitrary, Gen, QuickCheck};
     use replica::{Incarnation, NodeId};
     use uuid::Uuid;
@@ -144,16 +259,30 @@ mod tests {
     }
 
     /// Returns the metadata after one node has set an entry.
-    fn with_entry(metadata: &Decisions, node: u128, name: &str, entry: &Entry) -> Decisions {
+    fn with_entry(metadata: &Decisions, node: u128, name: &str, state: &State) -> Decisions {
         let mut users = ClusterUsers::of(metadata);
-        users.set(actor(node), name, entry).unwrap();
+        set(&mut users, node, name, state);
+        stored(metadata, node, &users)
+    }
+
+    fn set(users: &mut ClusterUsers, node: u128, name: &str, state: &State) {
+        static CLOCK: AtomicU64 = AtomicU64::new(1);
+        let entry = Entry::after(users.get(name).as_ref(), state.clone(), CLOCK.fetch_add(1, Ordering::Relaxed), true);
+        users.set(actor(node), name, &entry, &|name| name == b"in-a-file").unwrap();
+    }
+
+    fn stored(metadata: &Decisions, node: u128, users: &ClusterUsers) -> Decisions {
         let mut metadata = metadata.clone();
-        metadata.decide(actor(node), NAME, Some(&users.encode().unwrap())).unwrap();
+        metadata.decide(actor(node), NAME, Some(&users.encode())).unwrap();
         metadata
     }
 
-    fn defined(definition: Definition) -> Entry {
-        Entry::Defined { created_at: 1, definition }
+    fn defined(definition: Definition) -> State {
+        State::Defined(definition)
+    }
+
+    fn state(metadata: &Decisions, name: &str) -> Option<State> {
+        ClusterUsers::of(metadata).get(name).map(|entry| entry.state)
     }
 
     /// Returns the answer to each of many logins and commands.
@@ -178,7 +307,7 @@ mod tests {
         fn property(AnyDefinition(one): AnyDefinition, AnyDefinition(other): AnyDefinition) -> bool {
             let mut metadata = with_entry(&Decisions::default(), 1, "u", &defined(one.clone()));
             metadata.merge(&with_entry(&Decisions::default(), 2, "u", &defined(other.clone())));
-            let Some(Entry::Defined { definition: merged, .. }) = ClusterUsers::of(&metadata).get("u") else {
+            let Some(State::Defined(merged)) = state(&metadata, "u") else {
                 return false;
             };
             let both = grants(&one).into_iter().zip(grants(&other)).map(|(one, other)| one && other);
@@ -193,15 +322,41 @@ mod tests {
     #[test]
     fn removal_wins_over_a_concurrent_change_and_other_users_keep_theirs() {
         let start = with_entry(&Decisions::default(), 1, "gone", &defined(Definition::default()));
-        let mut one = with_entry(&start, 1, "gone", &Entry::Removed);
+        let mut one = with_entry(&start, 1, "gone", &State::Removed);
         let other = with_entry(&start, 2, "gone", &defined(Definition::unrestricted()));
         let other = with_entry(&other, 2, "new", &defined(Definition::unrestricted()));
         one.merge(&other);
-        let users = ClusterUsers::of(&one);
-        assert_eq!(users.get("gone"), Some(Entry::Removed));
-        assert_eq!(users.get("new"), Some(defined(Definition::unrestricted())));
+        assert_eq!(state(&one, "gone"), Some(State::Removed));
+        assert_eq!(state(&one, "new"), Some(defined(Definition::unrestricted())));
 
         let again = with_entry(&one, 2, "gone", &defined(Definition::unrestricted()));
-        assert_eq!(ClusterUsers::of(&again).get("gone"), Some(defined(Definition::unrestricted())));
+        assert_eq!(state(&again, "gone"), Some(defined(Definition::unrestricted())));
+    }
+
+    #[test]
+    fn user_whose_removal_is_forgotten_does_not_return_from_a_node_that_was_cut_off() {
+        let old = defined(Definition::unrestricted());
+        let new = defined(Definition::default());
+        let mut users = ClusterUsers::default();
+        for name in ["stays", "gone", "again", "in-a-file"] {
+            set(&mut users, 1, name, &old);
+        }
+        let start = stored(&Decisions::default(), 1, &users);
+        for name in ["gone", "again", "in-a-file"] {
+            set(&mut users, 1, name, &State::Removed);
+        }
+        for lease in 0..MAX_DECISIONS {
+            set(&mut users, 1, &lease.to_string(), &State::Removed);
+        }
+        assert_eq!(users.get("again"), None);
+        set(&mut users, 1, "again", &new);
+
+        let mut merged = stored(&start, 1, &users);
+        merged.merge(&with_entry(&start, 2, "late", &new));
+        assert_eq!(state(&merged, "gone"), None);
+        assert_eq!(state(&merged, "in-a-file"), Some(State::Removed));
+        assert_eq!(state(&merged, "stays"), Some(old));
+        assert_eq!(state(&merged, "again"), Some(new.clone()));
+        assert_eq!(state(&merged, "late"), Some(new));
     }
 }

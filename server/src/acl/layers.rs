@@ -1,100 +1,85 @@
-//! The sources of a node's users. The first of these that says something of a user wins:
+//! The two sources of a node's users. The cluster's entry for a user wins over the ACL file and `--requirepass`.
 //!
-//! 1. `ACL SETUSER` or `ACL DELUSER` at this node, until it restarts, loads its file, or the cluster changes that user.
-//! 2. `DOT.ACL`, for the whole cluster.
-//! 3. The ACL file, and `--requirepass`.
+//! A change of the file or the flag would then be ignored. So it is [applied](Layers::changes_for_cluster) to such an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::acl::DEFAULT;
-use crate::acl::cluster_users::Entry;
+use crate::acl::cluster_users::{Entry, State};
 use crate::acl::user::Definition;
 
-/// The source of the definition of a user, or of its removal.
+pub(crate) type Definitions = BTreeMap<String, Definition>;
+
+/// The reason why a node reads its own users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum Load {
+    /// A start or a SIGHUP. It applies what has changed, and never removes the need for a password.
+    Changes,
+    /// `ACL LOAD`. As in Redis, it also undoes `ACL SETUSER` and `DELUSER`.
     Command,
-    Cluster,
-    /// The ACL file, or the flags.
-    Start,
 }
 
 #[derive(Default)]
 pub(super) struct Layers {
     /// The users of the file and the flags.
-    pub(super) own: BTreeMap<String, Definition>,
-    /// The users that this node's commands have set, or removed.
-    pub(super) overrides: BTreeMap<String, Option<Definition>>,
-    /// The users that the cluster defines or has removed.
+    pub(super) own: Definitions,
     pub(super) cluster: BTreeMap<String, Entry>,
     /// The revisions of the cluster's entries that have been applied.
     pub(super) revisions: BTreeMap<String, u64>,
 }
 
 impl Layers {
-    pub(super) fn source(&self, name: &str) -> Source {
-        if self.overrides.contains_key(name) {
-            Source::Command
-        } else if self.cluster.contains_key(name) {
-            Source::Cluster
-        } else {
-            Source::Start
-        }
+    /// Returns whether the cluster defines a user, or has removed it.
+    pub(super) fn is_of_cluster(&self, name: &str) -> bool {
+        self.cluster.get(name).is_some_and(|entry| entry.state != State::Unset)
     }
 
     /// Returns the definition that is in force.
     pub(super) fn definition(&self, name: &str) -> Option<Definition> {
-        if let Some(definition) = self.overrides.get(name) {
-            return definition.clone();
-        }
         let own = self.own.get(name);
-        if !self.cluster.contains_key(name) {
-            return own.cloned();
-        }
-        let Some(Entry::Defined { definition, .. }) = self.cluster.get(name) else { return None };
-        match own {
+        match (self.cluster.get(name).map(|entry| &entry.state), own) {
+            (None | Some(State::Unset), _) => own.cloned(),
+            // Only an entry that this release cannot read says so, and every node needs this user.
+            (Some(State::Removed), _) if name == DEFAULT => Some(Definition::default()),
+            (Some(State::Removed), _) => None,
             // The cluster never opens a node that its own flags or file protect.
-            Some(own) if name == DEFAULT && definition.is_open() && !own.is_open() => {
+            (Some(State::Defined(definition)), Some(own))
+                if name == DEFAULT && definition.is_open() && !own.is_open() =>
+            {
                 Some(definition.intersection(own))
             }
-            _ => Some(definition.clone()),
+            (Some(State::Defined(definition)), _) => Some(definition.clone()),
         }
     }
 
-    /// Takes the cluster's new entry for a user. Returns whether it is for another user of that name than before: this node may
-    /// have missed the removal between the two.
-    pub(super) fn set_cluster_entry(&mut self, name: &str, entry: Entry) -> bool {
-        self.overrides.remove(name);
-        let created_at = |entry: Option<&Entry>| match entry {
-            Some(Entry::Defined { created_at, .. }) => Some(*created_at),
-            _ => None,
-        };
-        let is_other_user =
-            created_at(self.cluster.get(name)).zip(created_at(Some(&entry))).is_some_and(|(a, b)| a != b);
-        match entry {
-            Entry::Unset => self.cluster.remove(name),
-            // Only an entry that this release cannot read says so, and every node needs this user.
-            Entry::Removed if name == DEFAULT => self
-                .cluster
-                .insert(name.to_owned(), Entry::Defined { created_at: 0, definition: Definition::default() }),
-            entry => self.cluster.insert(name.to_owned(), entry),
-        };
-        is_other_user
-    }
-
-    /// Returns the users for `ACL SAVE`. A change of one of the cluster's is left out, so that the file cannot revive that.
-    pub(super) fn users_of_file(&self) -> BTreeMap<String, Definition> {
-        let mut users = self.own.clone();
-        for (name, definition) in self.overrides.iter().filter(|(name, _)| !self.cluster.contains_key(*name)) {
-            match definition {
-                Some(definition) => users.insert(name.clone(), definition.clone()),
-                None => users.remove(name),
+    /// Returns the new states of the cluster's entries that hide a change of this node's own users since `before`.
+    pub(super) fn changes_for_cluster(&self, before: &Definitions, load: Load) -> Vec<(String, State)> {
+        let mut changes = Vec::new();
+        for (name, entry) in self.cluster.iter().filter(|(_, entry)| entry.state != State::Unset) {
+            let own = self.own.get(name);
+            let is_undone = load == Load::Command && !entry.stamp.is_lasting;
+            if before.get(name) == own && !is_undone {
+                continue;
+            }
+            if load == Load::Changes && name == DEFAULT && own.is_some_and(Definition::is_open) {
+                continue;
+            }
+            let state = match (own, before.get(name), entry.definition()) {
+                (None, ..) => State::Removed,
+                // A new password gives back no permission that a command has taken away.
+                (Some(own), Some(before), Some(current)) if !is_undone && before.with_passwords_of(own) == *own => {
+                    State::Defined(current.with_passwords_of(own))
+                }
+                (Some(own), ..) => State::Defined(own.clone()),
             };
+            if state != entry.state {
+                changes.push((name.clone(), state));
+            }
         }
-        users
+        changes
     }
 
     pub(super) fn names(&self) -> BTreeSet<String> {
-        self.own.keys().chain(self.overrides.keys()).chain(self.cluster.keys()).cloned().collect()
+        self.own.keys().chain(self.cluster.keys().filter(|name| self.is_of_cluster(name))).cloned().collect()
     }
 }

@@ -15,7 +15,7 @@ const MAX_PASSWORDS: usize = 128;
 const MAX_SELECTORS: usize = 128;
 
 /// The SHA-256 of a password in hex, as in ACL files.
-fn hash(password: &[u8]) -> String {
+pub(crate) fn hash(password: &[u8]) -> String {
     Sha256::digest(password).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -65,8 +65,15 @@ impl Definition {
         self.is_nopass
     }
 
+    pub(super) fn with_passwords_of(&self, other: &Self) -> Self {
+        Self { is_nopass: other.is_nopass, password_hashes: other.password_hashes.clone(), ..self.clone() }
+    }
+
     pub(crate) fn accepts_password(&self, password: &[u8]) -> bool {
-        let given = hash(password);
+        self.accepts_hash(&hash(password))
+    }
+
+    pub(crate) fn accepts_hash(&self, given: &str) -> bool {
         // Compare with every password, so that the time reveals nothing.
         let known =
             self.password_hashes.iter().filter(|known| equal_in_constant_time(known.as_bytes(), given.as_bytes()));

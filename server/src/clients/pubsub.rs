@@ -1,20 +1,16 @@
 //! Publish and subscribe. Messages reach every node of the cluster; the merge channels are local to each node.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::glob;
 use crate::resp::Reply;
-
-/// The limit on bytes queued for a connection. Further messages to it are dropped.
-const BACKLOG_BYTES: usize = 32 * 1024 * 1024;
-/// The limit on queued messages, which bounds empty ones.
-const BACKLOG_MESSAGES: usize = BACKLOG_BYTES / size_of::<Delivery>();
 
 /// The channel that shows this node's merges to people. With `:key` it has those of one key.
 /// Clients may publish to it, because programs of earlier releases may use the name.
@@ -45,7 +41,7 @@ pub(super) enum Kind {
 
 impl Delivery {
     fn bytes(&self) -> usize {
-        match &self.kind {
+        let content_bytes = match &self.kind {
             Kind::Message { pattern, channel, payload, .. } => {
                 payload.len() + channel.len() + pattern.as_ref().map_or(0, Bytes::len)
             }
@@ -53,7 +49,8 @@ impl Delivery {
             Kind::Invalidate(keys) => keys.iter().flatten().map(Bytes::len).sum(),
             Kind::RedirectionBroken(_) => 0,
             Kind::MonitorLine(line) => line.len(),
-        }
+        };
+        content_bytes + size_of::<Self>()
     }
 
     /// Converts it to a RESP3 push.
@@ -86,7 +83,10 @@ impl Delivery {
                 self.queued_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
                 is_subscribed().then(|| Reply::Push(items.into()))
             }
-            Kind::RedirectionBroken(_) => None,
+            Kind::RedirectionBroken(_) => {
+                self.queued_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+                None
+            }
         }
     }
 }
@@ -96,20 +96,50 @@ fn invalidated_keys(keys: Option<Vec<Bytes>>) -> Reply {
 }
 
 /// The receiving end of a connection's push queue.
-pub type Messages = Receiver<Delivery>;
+pub type Messages = UnboundedReceiver<Delivery>;
 
 /// The sending end of a connection's push queue.
 #[derive(Clone, Debug)]
 pub struct Subscriber {
     id: u64,
-    queue: Sender<Delivery>,
+    queue: UnboundedSender<Delivery>,
     queued_bytes: Arc<AtomicUsize>,
+    /// 0 is no limit.
+    max_bytes: Arc<AtomicU64>,
+    has_overflowed: Arc<AtomicBool>,
+    /// Notified to close the connection.
+    pub(super) kill: Arc<Notify>,
 }
 
 impl Subscriber {
+    /// Creates a queue without a limit.
     pub(crate) fn new(id: u64) -> (Self, Messages) {
-        let (queue, messages) = channel(BACKLOG_MESSAGES);
-        (Self { id, queue, queued_bytes: Arc::default() }, messages)
+        Self::with_limit(id, Arc::default())
+    }
+
+    pub(super) fn with_limit(id: u64, max_bytes: Arc<AtomicU64>) -> (Self, Messages) {
+        let (queue, messages) = unbounded_channel();
+        let subscriber = Self {
+            id,
+            queue,
+            queued_bytes: Arc::default(),
+            max_bytes,
+            has_overflowed: Arc::default(),
+            kill: Arc::default(),
+        };
+        (subscriber, messages)
+    }
+
+    /// Disconnects a client that has fallen too far behind. It gets no later message, so it never sees a gap.
+    pub(super) fn overflow(&self) {
+        if !self.has_overflowed.swap(true, Ordering::Relaxed) {
+            tracing::warn!("disconnecting client {}: its unread output is over client-output-buffer-limit", self.id);
+            self.kill.notify_one();
+        }
+    }
+
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.has_overflowed.load(Ordering::Relaxed)
     }
 
     /// Returns the queued bytes.
@@ -117,12 +147,16 @@ impl Subscriber {
         self.queued_bytes.load(Ordering::Relaxed) as u64
     }
 
-    /// Queues a message and returns whether there was room.
+    /// Queues a message and returns whether there was room. If not, the client is disconnected.
     pub(super) fn send(&self, kind: Kind) -> bool {
         let delivery = Delivery { kind, queued_bytes: Arc::clone(&self.queued_bytes) };
         let bytes = delivery.bytes();
-        let fits = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BACKLOG_BYTES;
-        let is_sent = fits && self.queue.try_send(delivery).is_ok();
+        let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let max_bytes = self.max_bytes.load(Ordering::Relaxed);
+        if max_bytes > 0 && queued_bytes as u64 > max_bytes {
+            self.overflow();
+        }
+        let is_sent = !self.has_overflowed() && self.queue.send(delivery).is_ok();
         if !is_sent {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -311,13 +345,14 @@ mod tests {
         let pubsub = PubSub::default();
         let channel = vec![b'c'; NAME_BYTES];
         let pattern = [&channel[1..], b"*"].concat();
-        let ((one, mut messages), (other, mut matched)) = (Subscriber::new(1), Subscriber::new(2));
+        let limit = Arc::new(AtomicU64::new(32 << 20));
+        let [(one, mut messages), (other, _matched)] = [1, 2].map(|id| Subscriber::with_limit(id, Arc::clone(&limit)));
         pubsub.subscribe(Topic::Channel, &channel, &one);
         pubsub.subscribe(Topic::Pattern, &pattern, &other);
         let reached = (0..64).map(|_| pubsub.publish(Topic::Channel, &channel, b"")).sum::<usize>();
-        assert_eq!(reached, 32 + 16);
+        assert_eq!(reached, 31 + 15);
+        assert!(one.has_overflowed() && other.has_overflowed());
         drop(messages.try_recv().map(Delivery::into_reply));
-        drop(matched.try_recv().map(Delivery::into_reply));
-        assert_eq!(pubsub.publish(Topic::Channel, &channel, b""), 2, "what is taken makes room");
+        assert_eq!(pubsub.publish(Topic::Channel, &channel, b""), 0, "no message follows a gap");
     }
 }

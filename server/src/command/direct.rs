@@ -96,6 +96,7 @@ pub(super) fn call(
     let outcome = direct.execute(reach, call.may_write, session.now, &mut |keys| {
         keys.select(Some(session.database));
         reply = publishing_on_commit(node, || work(keys))?;
+        node.count_large_write(keys);
         events::notify(keys, node);
         Ok(())
     });

@@ -7,7 +7,7 @@ mod properties;
 
 use std::sync::{Arc, Once};
 
-use replica::{ByteString, Keys, Operation, Read};
+use replica::{ByteString, Keys, Operation, Read, Write};
 
 use crate::command::admin::tracking;
 use crate::command::data::{blocking, stores};
@@ -18,7 +18,7 @@ use crate::command::monitoring::{self, is_denied_to_monitor};
 use crate::command::prefetch::Prefetch;
 use crate::command::reach::reads_other_slots;
 use crate::command::requests::{
-    RequestOptions, call_across, call_resolved, forward_read, read_call, request, stored_names,
+    RequestOptions, call_across, call_on_stored, call_resolved, forward_read, read_call, request, stored_names,
 };
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, resolve};
@@ -33,6 +33,7 @@ use crate::request::options;
 use crate::request::session::{Mode, Session};
 use crate::request::via::Via;
 use crate::resp::Reply;
+use crate::storage::losses::LOSS_NOT_ACCEPTED;
 use crate::telemetry::latency::Family;
 
 pub(crate) use properties::{
@@ -192,7 +193,19 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
     {
         return Err(refused);
     }
+    if node.storage.losses.awaits_operator() && uses_keys(command) {
+        return Err(Reply::error(LOSS_NOT_ACCEPTED));
+    }
     Ok(command)
+}
+
+/// Returns whether a command may read or write keys, named or not.
+#[cold]
+fn uses_keys(command: &Command) -> bool {
+    let reads_many =
+        matches!(command.name, "SAVE" | "BGSAVE" | "DOT.CHANGES" | "DOT.SNAPSHOT" | "DOT.KEYS" | "DOT.COUNT");
+    let names_keys = command.keys != NO_KEYS && command.keys != KeySpec::Inner && command.group != "pubsub";
+    names_keys || reads_many || command.has(Flags::ALL_KEYS.and(Flags::READS_EVERY_KEY))
 }
 
 /// Returns whether a command adds data, itself or through the transaction that it executes.
@@ -221,6 +234,11 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
             step = one_state::join_step(step, node);
         }
         return authorize::while_allowed(step, arguments, session, node);
+    }
+    if command.has(Flags::ALL_KEYS.and(Flags::MOVABLE_KEYS))
+        && let Some(step) = with_unnamed_keys(command, arguments, session, node)
+    {
+        return step;
     }
     if properties::is_read_in_one_call(command, arguments, session, node) {
         return forward_read(arguments.get(1), arguments, session, node);
@@ -335,6 +353,43 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     // A read of several rounds travels as one call, so that a later command cannot pass between them.
     let read = Operation::Read(Read::Call(encode_call(arguments, session)));
     Some(read_call(vec![request(session, node, keys[0], read)]))
+}
+
+/// Executes a command that reads keys which it does not name as one atomic call, if one partition or this node has them all.
+#[inline(never)]
+fn with_unnamed_keys(
+    command: &Command,
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+) -> Option<Step> {
+    // During a move, a listing follows the keys from partition to partition.
+    if session.coverage.is_some() || node.slots.is_in_transit() {
+        return None;
+    }
+    let options = RequestOptions::of(session);
+    let keys = command.keys_in(arguments).ok()?;
+    let is_in_one_slot = match command.name {
+        "KEYS" | "DBSIZE" if node.spans_slots() => {
+            return Some(call_across(&[], encode_call(arguments, session), false, &options, node));
+        }
+        "KEYS" => node.slots.are_one_in(session.database),
+        "SORT" | "SORT_RO" if arguments.skip(2).any(|word| word.contains(&b'*')) => {
+            node.slots.are_together_in(session.database, keys.iter().copied())
+                && !reads_other_slots(arguments, session.database, node)
+        }
+        _ => false,
+    };
+    if !is_in_one_slot || keys.iter().any(|key| check_name(node, key).is_err()) {
+        return None;
+    }
+    let first = keys.first().copied().unwrap_or_default();
+    let call = encode_call(arguments, session);
+    if command.stored_key(arguments).is_some() {
+        let names = stored_names(&keys, session.database);
+        return Some(call_on_stored(|| names.clone(), &names[0], Write::Call(call), &options, node));
+    }
+    Some(read_call(vec![request(session, node, first, Operation::Read(Read::Call(call)))]))
 }
 
 /// Encodes a command as a call that has the permissions of the session's user.

@@ -21,10 +21,6 @@ pub(super) mod status;
 pub(super) mod users;
 pub(crate) mod with;
 
-use std::sync::Arc;
-
-use crate::node::Node;
-use crate::request::flow::Step;
 use crate::resp::Reply;
 
 fn text(text: impl Into<String>) -> Reply {
@@ -34,13 +30,4 @@ fn text(text: impl Into<String>) -> Reply {
 /// Builds a map of named fields.
 fn named<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::map(fields.map(|(name, value)| (Reply::bulk(name), value)))
-}
-
-/// Replies once every reachable member has applied this node's changes of the cluster metadata.
-fn once_shared(reply: Reply, node: &Arc<Node>) -> Step {
-    let node = Arc::clone(node);
-    Step::Wait(Box::pin(async move {
-        node.exchange_metadata().await;
-        reply
-    }))
 }

@@ -1,9 +1,13 @@
-//! Fetches what a command names before it starts, if the client has left that at another node: a script or a cursor.
+//! Fetches what a command needs from other nodes before it starts: a script or a cursor that the client has left there, the current
+//! users, or the lock on the cluster metadata.
 
 use std::sync::Arc;
 
 use replica::{ByteString, Capabilities};
 
+use crate::command::authorize::check_quietly;
+use crate::command::metadata_edits::edits_metadata;
+use crate::command::spec::registry::resolve;
 use crate::keyspace::cursors::Cursors;
 use crate::node::Node;
 use crate::peer::queries::Query;
@@ -23,18 +27,27 @@ pub(crate) enum Prefetch {
         key: ByteString,
         is_for_peers: bool,
     },
+    Users,
+    /// For the client with this id. The command's handler releases it.
+    MetadataLock(u64),
 }
 
 impl Prefetch {
     /// Returns what must be fetched for a command in a cluster.
     #[inline]
     pub(crate) fn of(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Option<Self> {
-        if arguments.get(0).len() < "SSCAN".len() || node.is_standalone() || !session.is_authenticated {
+        if node.is_standalone() || (arguments.get(0).len() <= "GET".len() && !arguments.is(0, "ACL")) {
             return None;
         }
         let arguments = options::inner(arguments).unwrap_or(*arguments);
         let is_any = |names: &[&str]| names.iter().any(|name| arguments.is(0, name));
-        if is_any(&["EVALSHA", "EVALSHA_RO"]) {
+        if is_any(&["AUTH", "HELLO"]) {
+            node.activity.was_just_paused().then_some(Self::Users)
+        } else if !session.is_authenticated {
+            None
+        } else if needs_metadata_lock(&arguments, session) {
+            Some(Self::MetadataLock(session.id))
+        } else if is_any(&["EVALSHA", "EVALSHA_RO"]) {
             Self::of_scripts(arguments.skip(1).take(1), node)
         } else if arguments.is(0, "SCRIPT") && arguments.is(1, "EXISTS") {
             Self::of_scripts(arguments.skip(2), node)
@@ -60,6 +73,8 @@ impl Prefetch {
 
     pub(crate) async fn run(self, node: Arc<Node>) {
         match self {
+            Self::Users => node.exchange_metadata().await,
+            Self::MetadataLock(client) => node.lock_metadata(client).await,
             Self::Scripts(names) => {
                 let queries: Vec<_> = names.into_iter().map(|name| node.query_peers(Query::Script(name))).collect();
                 for answers in queries {
@@ -81,4 +96,14 @@ impl Prefetch {
             }
         }
     }
+}
+
+#[inline]
+fn needs_metadata_lock(arguments: &Arguments<'_>, session: &Session) -> bool {
+    if let Some(transaction) = &session.transaction {
+        return transaction.edits_metadata && arguments.is(0, "EXEC");
+    }
+    // A command that is refused before its handler would hold the lock for a whole lease.
+    edits_metadata(arguments)
+        && resolve(arguments).is_ok_and(|command| check_quietly(&session.user, command, arguments).is_ok())
 }

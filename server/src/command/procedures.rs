@@ -79,6 +79,7 @@ impl Procedures for Commands {
         });
         let report = report_of(call, began, &node);
         let mut reply = outcome?;
+        node.count_large_write(keys);
         let first_key = keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default();
         if report.is_some() || execution::is_ambiguous(first_key) {
             report.unwrap_or_default().append_to(&mut reply);

@@ -67,13 +67,14 @@ fn may_match_moving_keys(pattern: &[u8], database: Namespace, node: &Node) -> bo
         || known.former_rules().iter().any(|former| former.partitions_of_prefix(database, &pattern[..star]) != homes)
 }
 
-/// Refuses a command that needs keys of other slots. If they can be gathered, its whole call is rolled back for that.
+/// Refuses a command that needs keys of other slots. Its whole call is rolled back, and the sender gathers them if it may.
 #[cold]
 pub(super) fn unmet(need: &Need, keys: &Keys<'_, '_>, node: &Node) -> Refused {
-    match node.objection_to(need).or(keys.may_only_look().then_some("this command cannot wait")) {
-        Some(objection) => cross_slot_error(need, objection).into(),
-        None => Refused::Abort(needing(need)),
+    if keys.may_only_look() {
+        let objection = node.objection_to(need).unwrap_or("this command cannot wait");
+        return cross_slot_error(need, objection).into();
     }
+    Refused::Abort(needing(need))
 }
 
 /// Returns the keys that a command may use without naming them, outside the slot of those that it names.

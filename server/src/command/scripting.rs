@@ -32,6 +32,7 @@ use crate::command::spec::subcommands;
 use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection, on_keys};
 use crate::node::Node;
 use crate::node::queries::Answers;
+use crate::node::slot_moves::roster;
 use crate::peer::IN_ORDER_BYTES;
 use crate::peer::queries::Query;
 use crate::request::arguments::Arguments;
@@ -279,7 +280,7 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
         // The sender has fetched them.
         let names: Vec<_> =
             key_names.iter().map(|key| keys.namespace().unwrap_or_default().stored(key).into_owned()).collect();
-        node.slot_moves.arrivals.add(node.slots.known().state.period(), &names);
+        node.slot_moves.arrivals.add(node.slots.known().state.period(), &roster(&node.view()), &names);
     }
     let limit = Duration::from_millis(node.config.script_ms.get());
     let pinned = resolve_reference(arguments.get(1), node)?;

@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC` and `WATCH`. A transaction within one slot, and any on a single node, runs as one atomic batch on
 //! its coordinator. Its commands that concern the connection or its node run after the batch.
 //!
-//! In a cluster, the keys of any other are first gathered in one slot. Where they may not be, [`cross_slot`] splits it.
+//! In a cluster, the keys of any other are first gathered in one slot. With `cross-slot-transactions 1`, [`cross_slot`] splits it.
 
 mod cross_slot;
 mod routing;
@@ -15,6 +15,7 @@ use replica::{ByteString, Namespace};
 
 use crate::acl::Access;
 use crate::command::data::json;
+use crate::command::metadata_edits::edits_metadata;
 use crate::command::requests::with_script_timeout;
 use crate::command::scripting::prepare_for_exec;
 use crate::command::spec::access::KeyAccess;
@@ -113,6 +114,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
             "ERR a transaction takes up to {MAX_QUEUED_COMMANDS} commands and {MAX_QUEUED_BYTES} bytes in total"
         ));
     }
+    transaction.edits_metadata |= edits_metadata(arguments);
     transaction.commands.push(reshaped.unwrap_or_else(|| arguments.to_kept()));
     session.client.note_queued(Some(transaction.commands.len()));
     Reply::status("QUEUED")

@@ -10,7 +10,7 @@ const USUAL: &str =
 const GROUPS: [(&str, &str); 9] = [
     ("Operation", "name workers drain-ms log-level log-format slowlog- latency-monitor-threshold faults zone-delay-ms"),
     ("Addresses", "bind unixsocket unixsocketperm peer-listen peer-advertise"),
-    ("Security", "tls- peer-tls- https requirepass-file protected-mode aclfile acllog-max-len"),
+    ("Security", "tls- peer-tls- https requirepass-file cluster-secret protected-mode aclfile acllog-max-len"),
     (
         "Storage",
         "in-memory engine when-damaged appendonly appendfsync save dbfilename rdb-target cache-bytes maxdisk maxmemory-policy",
@@ -33,7 +33,7 @@ const GROUPS: [(&str, &str); 9] = [
     ),
     (
         "Limits",
-        "max-value-bytes max-key-bytes lua-time-limit tracking-table-max-keys maxclients maxmemory-clients \
+        "max-value-bytes max-key-bytes lua-time-limit tracking-table-max-keys maxclients maxmemory-clients client-output-buffer-limit \
          backlog-bytes command-memory-bytes timeout",
     ),
 ];

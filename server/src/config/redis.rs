@@ -24,7 +24,7 @@ pub(crate) enum Meaning {
 const IGNORED: &str = "
     acl-pubsub-default active-* activedefrag activerehashing always-show-logo aof-* aof_rewrite_cpulist appenddirname
     appendfilename array-* auto-aof-* availability-zone bgsave-cpulist bgsave_cpulist bind-source-addr bio-cpulist
-    bio_cpulist busy-reply-threshold client-default-resp client-output-buffer-limit client-query-buffer-limit cluster-*
+    bio_cpulist busy-reply-threshold client-default-resp client-query-buffer-limit cluster-*
     commandlog-* crash-* daemonize debug-context disable-thp dual-channel-replication-enabled dynamic-hz
     enable-debug-assert enable-debug-command enable-module-command enable-protected-configs events-per-io-thread
     extended-redis-compatibility gopher-enabled hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz
@@ -123,11 +123,14 @@ pub struct Translated {
     pub unset: Vec<String>,
 }
 
+/// The settings whose values add up if they are given several times.
+pub(super) const CUMULATIVE: [&str; 2] = ["save", crate::config::output_limits::NAME];
+
 /// The settings that Redis writes with an empty value if they are not set.
 pub(super) const UNSET_IF_EMPTY: [&str; 3] = ["requirepass", "aclfile", "unixsocket"];
 
 impl Translated {
-    /// Adds a flag. As in Redis, it replaces an earlier one of its name, except that save points add up.
+    /// Adds a flag. As in Redis, it replaces an earlier one of its name, unless that is [`CUMULATIVE`].
     fn set(&mut self, name: &str, value: Option<&str>) {
         let name = if name == "dir" { "data" } else { name };
         let value_in = |flag: &OsString| {
@@ -138,9 +141,9 @@ impl Translated {
         self.unset.retain(|unset| unset != name);
         match value {
             Some("") if UNSET_IF_EMPTY.contains(&name) => self.unset.push(name.to_owned()),
-            Some(value) if name == "save" => {
-                let points = save::accumulate(earlier.as_ref().and_then(value_in).as_deref(), value);
-                self.flags.push(format!("--save={points}").into());
+            Some(value) if CUMULATIVE.contains(&name) => {
+                let all = save::accumulate(earlier.as_ref().and_then(value_in).as_deref(), value);
+                self.flags.push(format!("--{name}={all}").into());
             }
             Some(value) => self.flags.push(format!("--{name}={value}").into()),
             None => self.flags.push(format!("--{name}").into()),
@@ -174,7 +177,8 @@ pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -
         let name = name.as_str();
         let own =
             command.get_arguments().find(|it| it.get_long() == Some(name) || (name == "dir" && it.get_id() == "data"));
-        let is_multi_value = ["bind", "save"].contains(&name) || (own.is_none() && meaning(name, "").is_some());
+        let is_multi_value =
+            name == "bind" || CUMULATIVE.contains(&name) || (own.is_none() && meaning(name, "").is_some());
         let is_value = |next: &OsString| match (next.to_str(), own) {
             (Some(next), _) if is_multi_value => !next.starts_with("--"),
             (Some(next), Some(own)) if own.is_require_equals_set() => boolean(next).is_some(),

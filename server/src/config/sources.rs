@@ -189,7 +189,7 @@ impl File {
         Ok(())
     }
 
-    /// Adds a setting. It replaces an earlier one of the same name, except that save points add up.
+    /// Adds a setting. It replaces an earlier one of the same name, unless that is [cumulative](redis::CUMULATIVE).
     fn set(&mut self, name: String, value: String, origin: Origin, command: &Command) -> Result<(), String> {
         let Some((_, flag)) = settings(command).find(|(known, _)| *known == name) else {
             match redis::meaning(&name, &value).ok_or_else(|| unknown_setting(&name, command))? {
@@ -199,7 +199,11 @@ impl File {
             }
             return Ok(());
         };
-        let earlier = self.lines.extract_if(.., |line| line.name == name).last().filter(|_| name == "save");
+        let earlier = self
+            .lines
+            .extract_if(.., |line| line.name == name)
+            .last()
+            .filter(|_| redis::CUMULATIVE.contains(&name.as_str()));
         let value = save::accumulate(earlier.as_ref().map(|line| line.value.as_str()), &value);
         if !(value.is_empty() && redis::UNSET_IF_EMPTY.contains(&name.as_str())) {
             check(flag, &name, &value)?;

@@ -68,3 +68,10 @@ fn list(text: &str) -> Result<String, String> {
     let items: Vec<&str> = text.split(',').map(str::trim).collect();
     if items.contains(&"") { Err("an item of the list is empty".to_owned()) } else { Ok(items.join(",")) }
 }
+
+impl SyncOptions {
+    /// Returns whether `--http` is the port of devices with tokens, and so is likely to be public.
+    pub(crate) fn serves_tokens_on_http(&self) -> bool {
+        self.sync_keys.is_some() && self.sync_listen.is_none()
+    }
+}

@@ -23,8 +23,8 @@ macro_rules! with_table {
                 /// silent. Beside a release before 0.5.0, only if it has exited. 2: always, although such a release may come
                 /// back with the first copy of the write.
                 retry_writes: Count, "0|1|2", 1, 0..=2;
-                /// For a transaction with keys in several slots of a cluster. 2: it gathers them as a script does, and is
-                /// atomic. 1, or if they cannot be gathered: it runs as one batch per partition. 0: it is rejected.
+                /// For a transaction with keys in several slots of a cluster. 2: it gathers them as a script does, or
+                /// fails with CROSSSLOT. 1: it runs as one batch per partition, and is not atomic. 0: it is rejected.
                 cross_slot_transactions as cross_slot: Switch, "0|1|2", 2, 0..=2;
                 /// 1: INFO reports cluster_enabled:1, which redis-cli --cluster check requires but standalone clients
                 /// may reject. 0: it reports cluster_enabled:0.
@@ -81,11 +81,11 @@ macro_rules! with_table {
                 /// The maximum size, in bytes, of the writes from other nodes that wait here for earlier ones; 0 for
                 /// 4 GiB, or 256 MiB with --in-memory. Beyond it, a copy that is catching up is not read until it has.
                 waiting_max_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
-                /// 1: keys change their slots by themselves, as the cluster grows. Where they are spread, a script, move
-                /// or transaction first gathers its own, if every node holds every key or it has worked before. 0: it fails
-                /// with CROSSSLOT, or is split if it is a transaction without WATCH.
+                /// 1: the keys of a single node are gathered when a second joins. Where keys are spread, a script, move or
+                /// transaction first gathers its own, if every node holds every key or it has worked before. 0: it fails with
+                /// CROSSSLOT.
                 auto_slots: Switch, "0|1", 1, 0..=1;
-                /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command, or when a second node joins.
+                /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
                 auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
                 /// 1: as in Redis Cluster, this node has its own notify-keyspace-events, only its subscribers hear of the
                 /// writes that it coordinates, and PUBSUB counts only them. 0: the cluster acts as one server.

@@ -98,6 +98,9 @@ async fn execute(
     node: &Arc<Node>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Vec<Reply> {
+    if !login.is_current(&node.acl) {
+        return vec![Reply::error("NOAUTH Authentication required.")];
+    }
     let (mut session, _messages) = Session::new(node, login.address.clone(), String::new());
     // The HTTP guard has already authenticated the user.
     session.is_authenticated = true;

@@ -1,12 +1,10 @@
 //! Limits the number of concurrent HTTP requests, counting each until its response has been sent.
 //!
-//! Requests over the limit wait, as do all requests until the node accepts clients. Health checks and
-//! devices are exempt.
+//! Requests over the limit wait. Health checks and devices are exempt.
 //! Long-lived `/merges` and `/changes` streams have a separate limit, and large bodies share a memory budget.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -34,42 +32,20 @@ const MAX_CHUNKS: usize = 1_024;
 /// The time that a body may stall, or wait for memory, before the request fails.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The permits for requests, streams and body memory. No request permits exist until `start`.
+/// The permits for requests, streams and body memory.
 #[derive(Clone)]
 pub(super) struct ConcurrencyLimit {
     requests: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     body_chunks: Arc<Semaphore>,
-    is_started: Arc<AtomicBool>,
 }
 
 impl Default for ConcurrencyLimit {
     fn default() -> Self {
         Self {
-            requests: Arc::new(Semaphore::new(0)),
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
             body_chunks: Arc::new(Semaphore::new(MAX_CHUNKS)),
-            is_started: Arc::default(),
-        }
-    }
-}
-
-impl ConcurrencyLimit {
-    /// Starts admitting requests.
-    pub(super) fn start(&self) {
-        let was_started = self.is_started.swap(true, Ordering::Relaxed);
-        assert!(!was_started, "the request permits are added once");
-        self.requests.add_permits(MAX_REQUESTS);
-    }
-
-    pub(super) fn is_started(&self) -> bool {
-        self.is_started.load(Ordering::Relaxed)
-    }
-
-    /// Fails the waiting requests if the node shuts down before it has started.
-    pub(super) fn close_if_not_started(&self) {
-        if !self.is_started() {
-            self.requests.close();
         }
     }
 }

@@ -17,6 +17,8 @@ use super::{Accepted, App, headers, sync};
 use crate::acl::LogContext;
 use crate::config::MAX_VALUE_BYTES;
 use crate::net::browser::{is_cross_site, is_forwarded};
+use crate::node::Node;
+use crate::node::drain::Stage;
 
 /// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,29 +32,49 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
 async fn serve(app: App, request: Request, next: Next) -> Result<Response, Problem> {
     // Devices have tokens of their own.
     if request.uri().path() == sync::PATH {
+        let options = &app.node.options.sync;
+        // Otherwise a proxy to this port would work for devices, and nobody would notice that it opens all keys.
+        if options.sync_keys.is_some() && options.sync_listen.is_some() && app.node.acl.is_open() {
+            let why = "this port has no password, so it must not be public: send devices to --sync-listen";
+            return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
+        }
         return Ok(next.run(request).await);
     }
-    if is_cross_site(request.headers(), !app.node.acl.is_open()) {
+    let node = &app.node;
+    let path = request.uri().path();
+    let is_probe = path == "/health" || path == "/ready";
+    if !is_probe {
+        wait_for_current_users(node).await?;
+    }
+    if is_cross_site(request.headers(), !node.acl.is_open()) {
         let why = "cross-site requests are not allowed; without a password, Host must be an IP address or localhost";
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
     }
-    // `/health` needs no authentication.
-    let address = request.extensions().get::<Arc<Accepted>>().map_or("http".to_owned(), |it| it.from.to_string());
+    let from = request.extensions().get::<Arc<Accepted>>().map(|accepted| accepted.from);
+    let address = from.map_or("http".to_owned(), |from| from.to_string());
     let login = login_of(&app, request.headers(), &address);
-    let has_password = login.as_ref().is_some_and(|login| !login.user.definition().is_nopass());
-    if request.uri().path() != "/health" && !has_password && is_forwarded(request.headers()) && app.node.is_local_only()
-    {
-        let why = "this node has no password, so it accepts no request that a proxy has forwarded: start it with --requirepass, or send devices to --sync-listen";
-        return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
-    }
-    if request.uri().path() != "/health" && login.is_none() {
-        let why = "authentication required: give a valid user and password (HTTP Basic)";
-        let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dotted\"")];
-        return Ok((challenge, problem(StatusCode::UNAUTHORIZED, "NOAUTH", why)).into_response());
-    }
-    if request.uri().path() != "/health" && app.node.pause.is_stopped() {
-        let why = "this node has stopped serving because another node rejected it: see its log";
-        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why));
+    // `/health` needs no authentication.
+    if path != "/health" {
+        let has_password = login.as_ref().is_some_and(|login| !login.user.definition().is_nopass());
+        let is_remote = is_forwarded(request.headers()) || from.is_some_and(|from| node.is_closed_to(from.ip()));
+        if !has_password && is_remote && node.is_local_only() {
+            let why = "this node has no password, so it accepts no request that a proxy has forwarded: start it with --requirepass, or send devices to --sync-listen";
+            return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
+        }
+        if login.is_none() {
+            let why = "authentication required: give a valid user and password (HTTP Basic)";
+            let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dotted\"")];
+            return Ok((challenge, problem(StatusCode::UNAUTHORIZED, "NOAUTH", why)).into_response());
+        }
+        // A proxy that adds no header looks like a client on this machine.
+        if !has_password && !is_probe && node.options.sync.serves_tokens_on_http() {
+            let why = "this port serves devices that have tokens, so its other routes need a password: start the node with --requirepass, or send devices to --sync-listen";
+            return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
+        }
+        if node.pause.is_stopped() {
+            let why = "this node has stopped serving because another node rejected it: see its log";
+            return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why));
+        }
     }
     if content_length(request.headers()).is_some_and(|bytes| bytes > MAX_VALUE_BYTES) {
         let why = format!("the request body exceeds the limit of {MAX_VALUE_BYTES} bytes");
@@ -62,6 +84,22 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
     let login = login.unwrap_or_else(|| Login { user: app.node.acl.default_user(), password: None, address });
     let served = LOGIN.scope(login, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
     served.map_err(|_| problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes"))
+}
+
+/// Waits while the node starts or resumes, because a user may have been removed in its absence.
+async fn wait_for_current_users(node: &Arc<Node>) -> Result<(), Problem> {
+    let mut has_started = node.membership.has_started.subscribe();
+    tokio::select! {
+        biased;
+        _ = has_started.wait_for(|has_started| *has_started) => {}
+        () = node.drain.reached(Stage::Closing) => {
+            return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", "the node is shutting down"));
+        }
+    }
+    if !node.is_standalone() && node.activity.was_just_paused() {
+        node.exchange_metadata().await;
+    }
+    Ok(())
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use crate::acl::User;
+use crate::acl::{Acl, User};
 use crate::command::authorize::{REVOKED, check_for_http};
 use crate::http::commands::Argv;
 use crate::http::json;
@@ -25,15 +25,22 @@ pub(super) struct Login {
     pub(super) address: String,
 }
 
+fn accepts(user: &User, password: Option<&[u8]>) -> bool {
+    let definition = user.definition();
+    password.map_or(definition.is_open(), |password| definition.accepts_password(password))
+}
+
 impl Login {
+    /// Returns whether a new request with these credentials would be let in. A request may take minutes to send its body.
+    pub(super) fn is_current(&self, acl: &Acl) -> bool {
+        let exists = acl.user(self.user.name()).is_some_and(|user| Arc::ptr_eq(&user, &self.user));
+        exists && accepts(&self.user, self.password.as_deref())
+    }
+
     /// Returns a future that ends once a new request with these credentials could not run a command.
     pub(super) fn revocation(&self, command: Argv) -> impl Future<Output = ()> + use<> {
         let password = self.password.clone();
-        self.user.revocation(move |user| {
-            let definition = user.definition();
-            let is_valid = password.as_ref().map_or(definition.is_open(), |it| definition.accepts_password(it));
-            is_valid && check_for_http(user, &command).is_ok()
-        })
+        self.user.revocation(move |user| accepts(user, password.as_deref()) && check_for_http(user, &command).is_ok())
     }
 
     /// Responds with server-sent events, for as long as the user may run the command that they stand for.

@@ -262,7 +262,7 @@ fn register_health(registry: &mut Registry, node: &Node) {
             "Partitions with too few complete copies on reachable members",
             under_replicated,
         ),
-        ("unacknowledged_losses", "Losses of data that no peer has repaired", node.storage.losses.all().len()),
+        ("unacknowledged_losses", "Losses of data that no peer has repaired", node.losses().len()),
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
         ("disk_slow", "1 if the disk of this node is slow, or hangs", has_slow_disk.into()),
         ("disk_full", "1 if the disk of this node has only its reserve left", node.disk.space.level().is_full.into()),

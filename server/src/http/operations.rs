@@ -36,7 +36,7 @@ pub(super) async fn health() -> &'static str {
 /// Readiness: succeeds if the node reaches the owners that its default requests need.
 pub(super) async fn ready(State(app): State<App>) -> Response {
     let readiness = Readiness::of(&app.node);
-    let is_ready = app.limit.is_started() && readiness.is_ready;
+    let is_ready = readiness.is_ready;
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({
         "ready": is_ready,
@@ -142,18 +142,22 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
 struct MergeStream {
     node: Arc<Node>,
     id: u64,
+    subscriber: Subscriber,
     messages: Messages,
 }
 
 impl MergeStream {
     fn new(node: &Arc<Node>) -> Self {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
-        let (subscriber, messages) = Subscriber::new(id);
+        let (subscriber, messages) = node.clients.new_inbox(id);
         node.pubsub.subscribe(Topic::Channel, merge_report::CHANNEL, &subscriber);
-        Self { node: Arc::clone(node), id, messages }
+        Self { node: Arc::clone(node), id, subscriber, messages }
     }
 
     async fn next(mut self) -> Option<(Event, Self)> {
+        if self.subscriber.has_overflowed() {
+            return None;
+        }
         let delivery = tokio::select! {
             delivery = self.messages.recv() => delivery?,
             () = self.node.drain.reached(Stage::Draining) => return None,

@@ -114,7 +114,7 @@ pub(super) async fn upgrade(
     if origin.is_some_and(|origin| !origin.to_str().is_ok_and(|origin| is_origin_allowed(origin, node))) {
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", "pages of this origin may not sync: see --sync-origins"));
     }
-    if !app.limit.is_started() || node.pause.is_stopped() || node.drain.has_begun() {
+    if !node.has_started() || node.pause.is_stopped() || node.drain.has_begun() {
         return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", "this node is not serving: try another"));
     }
     if node.clients.try_permit(node.max_clients_for_devices()).is_none() {

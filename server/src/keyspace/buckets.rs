@@ -13,6 +13,10 @@ use crate::keyspace::quorums::Quorums;
 
 /// The maximum number of buckets. Each request searches them for its own.
 pub const MAX_BUCKETS: usize = 256;
+
+/// The names of a bucket's options.
+pub(crate) const OPTIONS: &str =
+    "R W PR PW DW STRICT SLOPPY MONOTONIC TIMEOUT LOCALITY CONDITIONAL EVICTABLE FEED CHECK ONESLOT";
 /// The prefix of a bucket's name in the cluster metadata; the key prefix follows.
 const NAME_PREFIX: &[u8] = b"bucket:";
 /// That of the entry with the name of a bucket's function.
@@ -183,6 +187,12 @@ pub(crate) fn encode_with(quorums: &Quorums, extras: Extras) -> Vec<u8> {
 pub(crate) fn feed_retentions(decisions: &Decisions) -> impl Iterator<Item = (Vec<u8>, u64)> {
     let buckets = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values));
     buckets.filter_map(|(bucket, extras)| Some((bucket.prefix, extras.feed_s?)))
+}
+
+/// Returns the settings of the bucket with exactly this prefix.
+pub(crate) fn settings_of(decisions: &Decisions, prefix: &[u8]) -> Option<(Quorums, Extras)> {
+    let name = name_of(prefix);
+    decode_bucket(&name, decisions.of(&name)).map(|(bucket, extras)| (bucket.quorums, extras))
 }
 
 /// Returns a bucket. It is evictable if all its concurrent settings are, and has the longest feed of any.

@@ -28,6 +28,11 @@ pub struct Quorums {
 }
 
 impl Quorums {
+    /// Returns the greatest number of nodes that any option asks for.
+    pub(crate) fn largest(&self) -> u8 {
+        [self.r, self.w, self.pr, self.pw, self.dw].into_iter().flatten().max().unwrap_or(0)
+    }
+
     /// Fills the unset options from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {

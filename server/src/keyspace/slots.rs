@@ -146,6 +146,18 @@ impl Slots {
         Capabilities(Capabilities::OURS.0 | bit | rules | policy)
     }
 
+    /// Returns the partitions that keys are leaving.
+    pub(crate) fn exporting_partitions(&self) -> std::collections::BTreeSet<PartitionId> {
+        if !self.is_in_transit() {
+            return Default::default();
+        }
+        let mut sources = self.known().sources();
+        if self.are_one() {
+            sources.remove(&PartitionId::of_slot(ONLY_SLOT));
+        }
+        sources
+    }
+
     /// Returns why a node with these capabilities cannot be a peer.
     pub(crate) fn refusal_of_peer(&self, theirs: Capabilities) -> Option<String> {
         let why = "keys of this cluster have changed their slots, and a node of an earlier release would not find them: upgrade it";

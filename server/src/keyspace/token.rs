@@ -14,7 +14,7 @@ use crate::cold;
 use crate::resp::Reply;
 
 /// The secret's name in the cluster metadata.
-const SECRET: &[u8] = b"secret";
+pub(crate) const SECRET: &[u8] = b"secret";
 
 /// Generates the secret, if there is none.
 pub(crate) fn ensure_secret(decisions: &mut Decisions, by: Actor) {

@@ -117,6 +117,12 @@ impl Activity {
         self.busy_ms.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the node has just resumed, so that its peers' latest messages may be unread.
+    pub(crate) fn was_just_paused(&self) -> bool {
+        let awake = self.awake();
+        awake.end.elapsed() > PAUSE_TIME || awake.start.elapsed() < Duration::from_millis(replica::SILENCE_MS)
+    }
+
     /// Returns the time since the node was last paused or stuck, as far as the network thread has seen.
     pub(crate) fn awake(&self) -> Range<Instant> {
         self.awake.lock().unwrap_or_else(PoisonError::into_inner).clone()

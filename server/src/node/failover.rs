@@ -9,6 +9,7 @@ use replica::{NodeId, View};
 use crate::clients::pubsub::Topic;
 use crate::cold;
 use crate::node::Node;
+use crate::node::ready::Readiness;
 
 const CHANNEL: &[u8] = b"+switch-master";
 /// The number of master names that are remembered, and their greatest length.
@@ -34,7 +35,8 @@ impl Node {
     pub(super) fn announce_failover(&self, lost: NodeId, view: &View) {
         let address = |node| view.members.nodes.get(&node).map(|member| member.client_address);
         let (Some(old), Some(own)) = (address(lost), address(self.id)) else { return };
-        if self.drain.has_begun() || view.alive.len() * 2 < view.members.current().count() {
+        let is_minority = view.alive.len() * 2 < view.members.current().count();
+        if self.drain.has_begun() || is_minority || !Readiness::of(self).is_ready {
             return;
         }
         let configured = self.options.sentinel_master.split(',').map(|name| (name.trim().to_owned(), own));

@@ -10,7 +10,9 @@ use tokio::sync::watch;
 
 use crate::node::bootstrap::Bootstrap;
 use crate::node::holdings::PartitionChanges;
+use crate::node::losses::Contacts;
 use crate::node::mailbox::ToWorker;
+use crate::node::metadata_lock::MetadataLock;
 use crate::node::zones::ZoneLags;
 use crate::node::{Node, conditions};
 use crate::peer::PeerFrame;
@@ -48,6 +50,10 @@ pub(crate) struct Membership {
     /// When it last told a node with a better claim to found the cluster that it has none.
     pub(crate) deferred_at: Mutex<Option<Instant>>,
     pub(crate) bootstrap: Bootstrap,
+    pub(super) metadata_lock: MetadataLock,
+    pub(crate) contacts: Contacts,
+    /// Set once the node has the cluster's users and settings, and accepts clients.
+    pub(crate) has_started: watch::Sender<bool>,
 }
 
 /// The state with which a node comes to a cluster.
@@ -77,6 +83,9 @@ impl Membership {
             join,
             deferred_at: Mutex::new(None),
             bootstrap: Bootstrap::default(),
+            metadata_lock: MetadataLock::default(),
+            contacts: Contacts::default(),
+            has_started: watch::Sender::new(false),
         }
     }
 }
@@ -98,6 +107,11 @@ impl Node {
     /// Returns the address that this node advertises to its peers.
     pub(crate) fn peer_address(&self) -> SocketAddr {
         self.view().members.nodes.get(&self.id).map_or(self.options.listen, |own| own.peer_address)
+    }
+
+    /// Returns whether the node accepts clients.
+    pub(crate) fn has_started(&self) -> bool {
+        *self.membership.has_started.borrow()
     }
 
     /// Returns whether an owner of the partition is reachable.

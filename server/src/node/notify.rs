@@ -108,6 +108,8 @@ impl Notifications {
             match what {
                 Noted::Own(event) => self.tell(event, key, node),
                 Noted::Ended => self.tell("expired", key, node),
+                // Those of a note are bookkeeping.
+                Noted::Siblings { cell, .. } if cell.kind == replica::CellKind::Note => {}
                 Noted::Siblings { before, after, .. } => self.notify_siblings(key, *before, *after, node),
             }
         }

@@ -9,6 +9,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::keyspace::description::OwnCopy;
 use crate::node::Node;
+use crate::node::metadata_lock::Holder;
 use crate::peer::PeerFrame;
 use crate::peer::queries::{Query, QueryBody, QueryNews};
 
@@ -99,11 +100,10 @@ impl Node {
                 return self.describe_own_copy(stored_name.0, Box::new(answer));
             }
             QueryBody::Ask(id, Query::Metadata) => {
-                let decisions = self.cluster(|cluster| Box::new(cluster.decisions().clone()));
-                self.peers.send(from, &PeerFrame::Gossip(Gossip::Decided(self.view().members.cluster, decisions)));
+                self.send_metadata(from);
                 QueryBody::Answer(id, None)
             }
-            QueryBody::Ask(id, query) => QueryBody::Answer(id, self.answer_query(query)),
+            QueryBody::Ask(id, query) => QueryBody::Answer(id, self.answer_query(from, query)),
             QueryBody::Answer(id, value) => {
                 if let Some(sender) = self.queries.lock().get(&id) {
                     // Its receiver may be dropped at this moment.
@@ -122,8 +122,20 @@ impl Node {
         self.peers.send(from, &PeerFrame::Query(QueryNews(reply)));
     }
 
-    fn answer_query(&self, query: Query) -> Option<ByteString> {
+    fn send_metadata(&self, to: NodeId) {
+        let decisions = self.cluster(|cluster| Box::new(cluster.decisions().clone()));
+        self.peers.send(to, &PeerFrame::Gossip(Gossip::Decided(self.view().members.cluster, decisions)));
+    }
+
+    fn answer_query(&self, from: NodeId, query: Query) -> Option<ByteString> {
         match query {
+            Query::Lock(client) => {
+                if self.membership.metadata_lock.try_lock(Holder { node: from, client }, Instant::now()) {
+                    self.send_metadata(from);
+                    return Some(ByteString::default());
+                }
+            }
+            Query::Unlock(client) => self.membership.metadata_lock.unlock(Holder { node: from, client }),
             Query::Script(name) => return self.scripts.named(&name.0).map(|source| source.to_vec().into()),
             Query::Cursor { cursor, key } => return self.cursors.name(cursor, &key.0).ok()?.map(ByteString),
             Query::LoadScript(source) => drop(self.scripts.keep(&source.0)),

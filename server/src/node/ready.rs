@@ -47,6 +47,8 @@ impl Readiness {
         // The other members may have moved, or this release may be unable to talk to them.
         let was_always_isolated = is_isolated && !node.membership.has_met_member.load(Ordering::Relaxed);
         let is_ready = (!was_always_isolated || node.config.ready_alone.get() > 0)
+            && node.has_started()
+            && !node.storage.losses.awaits_operator()
             && !node.pause.is_stopped()
             && !view.has_stepped_aside(node.id)
             && PartitionId::all().all(is_served);

@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use replica::{Decisions, Undecided};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::acl::cluster_users::{self, ClusterUsers, Entry};
-use crate::acl::{Catalog, ChangedUser, Required, User};
+use crate::acl::cluster_users::{self, ClusterUsers, Entry, State};
+use crate::acl::{Catalog, ChangedUser, DEFAULT, Load, Required, User};
 use crate::clients::Client;
 use crate::clients::pubsub::Topic;
 use crate::node::Node;
 
+/// The name under which each node declares the users of its ACL file, as four bytes of a hash of each name.
+const FILE_USERS: &[u8] = b"node:users";
+
 /// The reason why the cluster's users were not changed.
-pub(crate) struct Unchanged(pub(crate) String);
+struct Unchanged(String);
 
 impl From<Undecided> for Unchanged {
     fn from(why: Undecided) -> Self {
@@ -21,23 +25,90 @@ impl From<Undecided> for Unchanged {
     }
 }
 
+/// The command that changes users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Editor {
+    /// `ACL LOAD` undoes its changes.
+    Acl,
+    DotAcl,
+}
+
+fn short_hash(name: &[u8]) -> [u8; 4] {
+    (xxh3_64(name) as u32).to_le_bytes()
+}
+
 impl Node {
-    /// Sets the entries that `edit` returns, given the current users. On return they are on this node's disk.
+    /// Sets the states that `edit` returns, given the current users. On return they are on this node's disk.
     pub(crate) fn change_cluster_users(
         self: &Arc<Self>,
-        edit: impl FnOnce(&ClusterUsers) -> Result<Vec<(String, Entry)>, String>,
-    ) -> Result<(), Unchanged> {
-        self.decide_all(|decisions| {
+        editor: Editor,
+        edit: impl FnOnce(&ClusterUsers) -> Result<Vec<(String, State)>, String>,
+    ) -> Result<(), String> {
+        let outcome = self.decide_all(|decisions| {
             let mut users = ClusterUsers::of(decisions);
-            let entries = edit(&users).map_err(Unchanged)?;
-            if entries.is_empty() {
+            let states = edit(&users).map_err(Unchanged)?;
+            if states.is_empty() {
                 return Ok(Vec::new());
             }
-            for (name, entry) in entries {
-                users.set(self.actor(), &name, &entry).map_err(Unchanged)?;
+            let in_files: HashSet<&[u8; 4]> =
+                decisions.of(FILE_USERS).flat_map(|hashes| hashes.as_chunks().0).collect();
+            let is_in_a_file = |name: &[u8]| in_files.contains(&short_hash(name));
+            for (name, state) in states {
+                let entry = Entry::after(users.get(&name).as_ref(), state, self.now_micros(), editor == Editor::DotAcl);
+                users.set(self.actor(), &name, &entry, &is_in_a_file).map_err(Unchanged)?;
             }
-            Ok(vec![(cluster_users::NAME.to_vec(), Some(users.encode().map_err(Unchanged)?))])
-        })
+            Ok(vec![(cluster_users::NAME.to_vec(), Some(users.encode()))])
+        });
+        outcome.map_err(|Unchanged(why)| why)
+    }
+
+    /// Returns the time of logins and of changes of users.
+    pub(crate) fn now_micros(&self) -> u64 {
+        self.clock.now().as_micros() as u64
+    }
+
+    /// Applies what is new in the ACL file and `--requirepass`, also to users that the cluster defines.
+    pub(crate) fn apply_own_users(self: &Arc<Self>, load: Load) -> Result<(), String> {
+        let changes = self.acl.changes_for_cluster(load);
+        for (name, _) in &changes {
+            tracing::info!(target: "audit", "audit: this node's ACL file or --requirepass changes the user {name:?} on all nodes");
+        }
+        if !changes.is_empty() {
+            self.change_cluster_users(Editor::Acl, |_| Ok(changes))?;
+        }
+        self.acl.finish_load();
+        self.declare_file_users();
+        Ok(())
+    }
+
+    /// Reads the ACL file again, and disconnects the users that it changes. Connections of `default` stay, as in Redis.
+    pub(crate) fn load_acl_file(self: &Arc<Self>, load: Load) -> Result<(), String> {
+        let before: Vec<_> = self.acl.users().into_iter().map(|user| (user.definition(), user)).collect();
+        self.acl.read_file(load)?;
+        let outcome = self.apply_own_users(load);
+        for (definition, user) in before {
+            let has_changed = self.acl.user(user.name()).is_none_or(|now| now.definition() != definition);
+            let clients = match has_changed {
+                false => continue,
+                true if user.name() == DEFAULT => self.forbidden_clients(&user),
+                true => self.clients_of(&user),
+            };
+            clients.iter().for_each(|client| client.revoke());
+        }
+        outcome
+    }
+
+    /// Tells the cluster whose removals it must not forget.
+    pub(crate) fn declare_file_users(self: &Arc<Self>) {
+        let hashes: Vec<u8> = self.acl.own_names().iter().flat_map(|name| short_hash(name.as_bytes())).collect();
+        let value = if hashes.is_empty() { None } else { Some(&hashes[..]) };
+        self.with_cluster(|cluster, _, out| {
+            if let Err(why) = cluster.declare(FILE_USERS, value, out) {
+                tracing::warn!(
+                    "remove users from the ACL file too, because the cluster may forget their removal: {why}"
+                );
+            }
+        });
     }
 
     pub(super) fn apply_users(&self, decisions: &Decisions) {
@@ -46,11 +117,21 @@ impl Node {
         if self.membership.users_revision.swap(revision, Ordering::Relaxed) == revision {
             return;
         }
-        for ChangedUser { user, is_logged_out } in self.acl.apply_cluster_users(&ClusterUsers::of(decisions)) {
-            let clients = if is_logged_out { self.clients_of(&user) } else { self.forbidden_clients(&user) };
-            for client in clients {
-                client.kill.notify_one();
+        for ChangedUser { user, is_logged_out, outdated_from } in
+            self.acl.apply_cluster_users(&ClusterUsers::of(decisions))
+        {
+            let mut clients = self.clients_of(&user);
+            if !is_logged_out {
+                // As in Redis a login outlasts its password, but only one from before the change.
+                let definition = user.definition();
+                clients.retain(|client| {
+                    client.login().is_some_and(|login| {
+                        login.at_micros >= outdated_from && !definition.accepts_hash(&login.password_hash)
+                    })
+                });
+                clients.extend(self.forbidden_clients(&user));
             }
+            clients.iter().for_each(|client| client.revoke());
         }
     }
 
@@ -59,7 +140,7 @@ impl Node {
     }
 
     /// Returns the user's clients that subscribe to a channel that is now forbidden, or that may no longer monitor.
-    pub(crate) fn forbidden_clients(&self, user: &User) -> Vec<Arc<Client>> {
+    fn forbidden_clients(&self, user: &User) -> Vec<Arc<Client>> {
         if user.is_unrestricted() {
             return Vec::new();
         }

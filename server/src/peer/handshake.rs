@@ -1,8 +1,13 @@
 //! The peer handshake: two nodes exchange their cluster ids, node ids, protocol versions and capabilities.
 //!
 //! ```text
-//! dialler:  "DOTTED" form:u8 | frame(Hello)          listener: frame(Reply::Welcome, salt:u64) or frame(Reply::Refused)
+//! dialler:  "DOTTED" form:u8 | frame(Hello, clock, nonce)
+//! listener: frame(Reply::Challenge(nonce))
+//! dialler:  frame(proofs)
+//! listener: frame(Reply, salt:u64, peer address, clock, proof)
 //! ```
+//!
+//! The two frames in the middle are left out with certificates, and with release 0.6.0, which has no [proofs](super::proof).
 //!
 //! The handshake format never changes, so that any two releases can compare versions: fields are only appended, and
 //! unknown ones are skipped. Both nodes then use the newest version that they share, so a node can be upgraded as long
@@ -85,6 +90,8 @@ pub enum Reply {
     Refused(String),
     /// The dialling node must stop: its id is in use by another process, or it is no longer a member.
     InUse(String),
+    /// The dialling node must send its proofs for this nonce. Another reply follows.
+    Challenge(uuid::Uuid),
 }
 
 /// Returns the reason if two nodes are incompatible.
@@ -105,7 +112,7 @@ pub(crate) fn incompatibility(theirs: Versions, their_cluster: ClusterId, our_cl
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::{Hello, Versions, incompatibility};
     use crate::peer::frame::{encode, read_handshake};
     use crate::peer::lane::Lane;
@@ -113,7 +120,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
     use uuid::Uuid;
 
-    fn hello() -> Hello {
+    pub(in crate::peer) fn hello() -> Hello {
         Hello {
             versions: Versions { oldest: 9, newest: 11 },
             capabilities: Capabilities(0b101),

@@ -38,4 +38,7 @@ pub(crate) enum Query {
     Copy(ByteString),
     /// Asks the receiver to send its cluster metadata before it answers. It needs `Capabilities::CLUSTER_SETTINGS`.
     Metadata,
+    /// Asks for the lock on the cluster metadata, for the sender's client with this id. It needs `Capabilities::METADATA_LOCK`.
+    Lock(u64),
+    Unlock(u64),
 }

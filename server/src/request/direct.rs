@@ -130,7 +130,8 @@ impl WorkerContext {
         }
         // Each worker has an equal share of the limit.
         let backlog_bytes = (shard.disk.backlog_bytes(&shard.core) * self.node.workers()) as u64;
-        backlog_bytes <= self.node.config.backlog_bytes.get()
+        let has_large_writes = self.node.workers.iter().any(|worker| worker.large_writes.are_too_many());
+        backlog_bytes <= self.node.config.backlog_bytes.get() && !has_large_writes
     }
 }
 

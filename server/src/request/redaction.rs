@@ -49,7 +49,7 @@ fn redact_hello(hello: &Arguments<'_>, words: &mut [&[u8]]) {
 
 fn is_secret_setting(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
-    name.ends_with(b"pass") || name.ends_with(b"auth")
+    name.ends_with(b"pass") || name.ends_with(b"auth") || name.ends_with(b"secret")
 }
 
 #[cfg(test)]

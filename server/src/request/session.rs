@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use replica::{ByteString, Context, Dot, Namespace, PartitionId, QuorumKind, Receipt};
 
 use crate::acl::User;
-use crate::clients::Client;
 use crate::clients::pubsub::{self, Delivery, Messages, Subscriber, Topic};
 use crate::clients::tracking::OwnWrites;
+use crate::clients::{Client, Login};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::direct::Direct;
@@ -201,6 +201,8 @@ pub struct Transaction {
     pub bytes: usize,
     /// Whether a command was refused, in which case `EXEC` aborts.
     pub is_broken: bool,
+    /// Whether a command changes a user, so that `EXEC` needs the lock on the cluster metadata.
+    pub(crate) edits_metadata: bool,
 }
 
 /// The [stored names](Namespace::stored) of the keys that a connection watches, with their digests at the time of `WATCH`.
@@ -272,9 +274,17 @@ pub(crate) type Publish = Box<dyn FnOnce(Reply, &Arc<Node>) -> Reply>;
 impl Session {
     pub(crate) fn new(node: &Arc<Node>, address: String, local_address: String) -> (Self, Messages) {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
-        let (subscriber, messages) = Subscriber::new(id);
+        let (subscriber, messages) = node.clients.new_inbox(id);
         let client = Arc::new(Client::new(id, address, local_address, subscriber));
-        (Self { user: node.acl.default_user(), is_authenticated: node.acl.is_open(), ..Self::with(client) }, messages)
+        let mut session = Self { user: node.acl.default_user(), ..Self::with(client) };
+        session.log_in_if_open(node);
+        (session, messages)
+    }
+
+    fn log_in_if_open(&mut self, node: &Node) {
+        self.is_authenticated = node.acl.is_open();
+        let login = Login { at_micros: node.now_micros(), password_hash: String::new() };
+        self.client.set_login(self.is_authenticated.then_some(login));
     }
 
     /// Creates a session without a client, for commands that execute on the coordinator.
@@ -374,7 +384,8 @@ impl Session {
         self.select(Namespace::default());
         self.unwatch();
         let direct = self.direct.take();
-        *self = Self { is_authenticated: node.acl.is_open(), direct, ..Self::with(Arc::clone(&self.client)) };
+        *self = Self { direct, ..Self::with(Arc::clone(&self.client)) };
+        self.log_in_if_open(node);
         self.become_user(node.acl.default_user());
         self.publish_state();
     }

@@ -60,7 +60,7 @@ impl SlotCall {
 /// Returns the error for keys of several slots, with the command that gathers them.
 pub(crate) fn cross_slot_error(need: &Need, objection: &str) -> Reply {
     Reply::error(format!(
-        "CROSSSLOT Keys in request don't hash to the same slot: give them a common {{tag}}, or run DOT.SLOTS GATHER {} (not done automatically: {objection})",
+        "CROSSSLOT Keys in request don't hash to the same slot: give them a common {{tag}}, or run DOT.SLOTS GATHER {} (not done automatically: {objection}); nothing was changed",
         KeySet::arguments(need)
     ))
 }

@@ -13,13 +13,17 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use crate::error::Error;
 use crate::net::tls::Duplex;
 use crate::node::Node;
+use crate::node::peer_trust::SHARE_A_SECRET;
+use crate::peer::clock::Reading;
 use crate::peer::frame::{encode, invalid, read_handshake};
 use crate::peer::handshake::{FORMAT, Hello, MAGIC, Reply, Versions, Welcome, incompatibility};
 use crate::peer::lane::{Lane, LaneQueue, lane};
+use crate::peer::proof::{Proof, Role, Transcript};
 use crate::peer::sequence::Sequence;
 use crate::peer::{HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, Link, REDIAL_TIME, REFUSAL_GRACE_TIME, configure_socket};
 
@@ -58,6 +62,8 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
     let is_main_lane = queue.lane == Lane::Requests;
     // When the peer closed the connection, unless something else has happened since.
     let mut closed_at = None::<Instant>;
+    // Whether the peer has closed the last connection, however new that was.
+    let mut has_hung_up = false;
     loop {
         let dial_result = dial(address, &node, queue.lane).await;
         match &dial_result {
@@ -65,17 +71,27 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 if closed_at.take().is_some() {
                     node.send_to_workers(&Event::Ended(to));
                 }
+                // A real netsplit would hide the exit.
+                if std::mem::take(&mut has_hung_up) && !node.peers.is_split_from(to) {
+                    node.membership.contacts.note_exit(to);
+                }
             }
             // An exiting process may still be listening.
             Err(Error::Join(_, why)) if is_closed(why) => {}
-            _ => closed_at = None,
+            _ => {
+                closed_at = None;
+                has_hung_up = false;
+            }
         }
         match dial_result {
             Ok(peer) if peer.node == to => {
                 refused_since = None;
                 note_objection(&node, to, false);
-                let ControlFlow::Continue(at) = run_lane(peer, address, &mut queue, &node).await else { return };
-                closed_at = at;
+                let linked_at = Instant::now();
+                let ControlFlow::Continue(why) = run_lane(peer, address, &mut queue, &node).await else { return };
+                has_hung_up = is_main_lane && is_closed(&why);
+                let was_stable = linked_at.elapsed() > REDIAL_TIME;
+                closed_at = (has_hung_up && was_stable).then(Instant::now);
             }
             Ok(DialledNode { node: other, is_member, .. }) => {
                 if is_main_lane && logged_at.is_none_or(|at| at.elapsed() > LOG_REPEAT_TIME) {
@@ -123,14 +139,13 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
     }
 }
 
-/// Sends a lane's frames until the connection ends, and breaks if the queue has closed. Otherwise returns the time at
-/// which the peer closed a stable connection of the main lane, if it did.
+/// Sends a lane's frames until the connection ends, and breaks if the queue has closed. Otherwise returns why it has ended.
 async fn run_lane(
     peer: DialledNode,
     address: SocketAddr,
     queue: &mut LaneQueue,
     node: &Arc<Node>,
-) -> ControlFlow<(), Option<Instant>> {
+) -> ControlFlow<(), std::io::Error> {
     let DialledNode { stream, socket, node: to, capabilities, sequence, .. } = peer;
     let is_main_lane = queue.lane == Lane::Requests;
     // The lane is up first: it would drop the gossip that `linked` sends.
@@ -138,21 +153,18 @@ async fn run_lane(
     if is_main_lane {
         node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
     }
-    let linked_at = Instant::now();
     let result = queue.pump(stream, socket, sequence, &node.peers.counters).await;
     queue.set_connected(None);
     if is_main_lane {
         node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
     }
     let Err(why) = result else { return ControlFlow::Break(()) };
-    let was_stable = linked_at.elapsed() > REDIAL_TIME;
-    let closed_at = (is_main_lane && was_stable && is_closed(&why)).then(Instant::now);
     node.peers.note_disconnect("connection to", Some(&node.view().name(to)), &why);
     let message = format!("lost the link to {} at {address}: {why}", node.view().name(to));
     if is_main_lane && node.peers.member_warnings.should_log(&message) {
         tracing::info!("{message}");
     }
-    ControlFlow::Continue(closed_at)
+    ControlFlow::Continue(why)
 }
 
 /// Returns whether the peer closed the connection.
@@ -185,12 +197,65 @@ pub(super) struct DialledNode {
     pub(super) peer_address: Option<SocketAddr>,
 }
 
+/// The fields that follow the listener's last [`Reply`].
+struct ReplyFields {
+    salt: u64,
+    peer_address: Option<SocketAddr>,
+    reading: Option<Reading>,
+    proof: Option<Proof>,
+}
+
+impl ReplyFields {
+    fn decode(bytes: &[u8]) -> Self {
+        // An earlier release sends fewer.
+        let (salt, rest) = postcard::take_from_bytes(bytes).unwrap_or_default();
+        let (peer_address, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        let (reading, rest) = postcard::take_from_bytes(rest).map_or((None, &[][..]), |(it, rest)| (Some(it), rest));
+        Self { salt, peer_address, reading, proof: postcard::from_bytes(rest).unwrap_or_default() }
+    }
+}
+
+/// The result of a handshake.
+struct Answered {
+    reply: Reply,
+    fields: ReplyFields,
+    /// When the frame was sent that the reply answers.
+    asked_ms: i64,
+    /// Whether the listener has proved a secret, or is excused as a member of release 0.6.0.
+    is_trusted: bool,
+}
+
+async fn shake_hands(stream: &mut Box<dyn Duplex>, hello: &Hello, node: &Node) -> std::io::Result<Answered> {
+    let dialler_nonce = Uuid::new_v4();
+    let mut out = [MAGIC.as_slice(), &[FORMAT]].concat();
+    out.extend(encode(&(hello, node.clock.reading(), dialler_nonce)));
+    let first = ask(stream, &out, node).await?;
+    let Reply::Challenge(listener_nonce) = first.reply else {
+        return Ok(Answered { is_trusted: node.may_have_members_without_proofs(), ..first });
+    };
+
+    let transcript = Transcript { hello, dialler_nonce, listener_nonce };
+    let secrets = node.peer_secrets();
+    let proofs: Vec<Proof> = secrets.iter().map(|secret| transcript.prove(Role::Dialler, secret)).collect();
+    let last = ask(stream, &encode(&proofs), node).await?;
+    let is_trusted = transcript.proven(Role::Listener, last.fields.proof.as_slice(), &secrets).is_some();
+    Ok(Answered { is_trusted, ..last })
+}
+
+async fn ask(stream: &mut Box<dyn Duplex>, bytes: &[u8], node: &Node) -> std::io::Result<Answered> {
+    let asked_ms = node.clock.monotonic_ms();
+    stream.write_all(bytes).await?;
+    stream.flush().await?;
+    let (reply, more) = read_handshake(stream).await?;
+    Ok(Answered { reply, fields: ReplyFields::decode(&more), asked_ms, is_trusted: false })
+}
+
 pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result<DialledNode, Error> {
     let cluster = node.view().members.cluster;
+    let tls = node.certificates.for_nodes();
     let handshake = async {
         let stream = TcpStream::connect(address).await?;
         configure_socket(&stream, &node.view())?;
-        let tls = node.certificates.for_nodes();
         let is_lent = tls.is_none() && lane == Lane::Requests;
         // Without a file descriptor to spare, the lane's task writes all frames.
         let socket = if is_lent { SockRef::from(&stream).try_clone().ok().map(Into::into) } else { None };
@@ -207,20 +272,23 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
             peer_address: node.peer_address(),
             lane,
         };
-        let mut out = [MAGIC.as_slice(), &[FORMAT]].concat();
-        out.extend(encode(&(hello, node.clock.reading())));
-        let asked_ms = node.clock.monotonic_ms();
-        stream.write_all(&out).await?;
-        stream.flush().await?;
-        let result = read_handshake(&mut stream).await;
-        let (reply, more) = result.map_err(|why| explain_handshake_error(why, tls.is_some()))?;
-        Ok::<_, std::io::Error>((stream, socket, reply, more, asked_ms))
+        let result = shake_hands(&mut stream, &hello, node).await;
+        let answered = result.map_err(|why| explain_handshake_error(why, tls.is_some()))?;
+        Ok::<_, std::io::Error>((stream, socket, answered))
     };
     let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    let (stream, socket, reply, more, asked_ms) = result.map_err(|why| Error::Join(address, why))?;
+    let (stream, socket, answered) = result.map_err(|why| Error::Join(address, why))?;
+    let Answered { reply, fields, asked_ms, is_trusted } = answered;
+    let has_certificate = tls.is_some_and(|tls| tls.is_mutual);
     let Welcome { versions, capabilities, cluster: theirs, node: other } = match reply {
-        Reply::Welcome(welcome) => welcome,
         Reply::Refused(why) => return Err(Error::Refused(address, why)),
+        Reply::Challenge(_) => return Err(Error::Join(address, invalid("it has sent a second challenge"))),
+        // A stranger must neither get this node's data, nor make it exit.
+        _ if node.requires_proof() && !is_trusted && !has_certificate => {
+            let why = format!("it has not proved this node's password or secret: {SHARE_A_SECRET}");
+            return Err(Error::Refused(address, why));
+        }
+        Reply::Welcome(welcome) => welcome,
         Reply::InUse(_) if node.peers.has_dialled_itself.swap(false, Ordering::Relaxed) => {
             return Err(Error::JoinsItself(address.to_string()));
         }
@@ -229,12 +297,10 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
     if let Some(why) = incompatibility(versions, theirs, cluster).or_else(|| node.refusal_of_peer(capabilities)) {
         return Err(Error::Join(address, invalid(format!("the node there is incompatible: {why}"))));
     }
-    // A node that does not number frames sends no salt.
-    let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
+    let ReplyFields { salt, peer_address, reading, .. } = fields;
     let sequence = Sequence::new(salt, capabilities);
-    let (peer_address, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
     // A node that starts with a wrong clock must know that before it serves.
-    if let Ok(reading) = postcard::from_bytes(rest) {
+    if let Some(reading) = reading {
         node.clock.hear(other, asked_ms, reading);
     }
     Ok(DialledNode { stream, socket, node: other, is_member: theirs.0.is_some(), capabilities, sequence, peer_address })

@@ -1,16 +1,17 @@
 //! Incoming peer connections, which carry everything that other nodes send. A frame is used only after its checksum is
 //! verified, and only nodes of this cluster are accepted.
 
+mod handshake;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replica::{Capabilities, Message, NodeId, Objection};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use replica::{Capabilities, Message, NodeId};
+use tokio::io::{AsyncRead, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, SemaphorePermit};
 use tokio::task::JoinSet;
@@ -22,23 +23,18 @@ use crate::node::faults::apply_faults;
 use crate::node::mailbox::{FrameArrival, FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
 use crate::peer::credit::{Credit, charge};
-use crate::peer::frame::{
-    MAX_FRAME_BYTES, NON_MEMBER_FRAME_BYTES, PeerFrame, Received, encode, invalid, read, read_handshake,
-};
-use crate::peer::handshake::{FORMAT, Hello, MAGIC, Reply, Versions, Welcome, incompatibility};
+use crate::peer::frame::{MAX_FRAME_BYTES, NON_MEMBER_FRAME_BYTES, PeerFrame, Received, invalid, read};
+use crate::peer::handshake::Hello;
 use crate::peer::lane::Lane;
 use crate::peer::reader::{self, Loan, SharedSocket};
 use crate::peer::sequence::Sequence;
-use crate::peer::{
-    CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
-};
-use crate::runtime::dial::is_former_member;
-use crate::runtime::seeds;
+use crate::peer::{CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT};
+use crate::runtime::listen::handshake::{AcceptedPeer, Incoming, describe_objection, handshake, removed_refusal};
+
+pub(crate) use handshake::probe_error;
 
 /// The minimum interval, in milliseconds, between liveness updates for a peer.
 const NOTE_ALIVE_MS: u64 = 100;
-/// The timeout for reaching a joining node at its advertised address.
-const REACH_TIME: Duration = Duration::from_secs(1);
 /// The limit on pending handshakes; one more evicts the oldest. A real node sends its handshake at once, so hundreds of
 /// idle connections cannot keep it out.
 const MAX_PENDING_HANDSHAKES: usize = 256;
@@ -95,110 +91,6 @@ async fn serve(stream: TcpStream, from: SocketAddr, cancel: Rc<Notify>, node: Ar
                 tracing::warn!("a connection from {from} at the peer port was refused: {why}");
             }
         }
-    }
-}
-
-/// An incoming connection.
-enum Incoming {
-    Plain(TcpStream),
-    Encrypted(Box<dyn Duplex>),
-}
-
-/// A connection after a successful handshake.
-type AcceptedPeer = (Incoming, Hello, Sequence);
-
-/// Performs the handshake. Returns `None` if the caller closes without sending, as a reachability probe does.
-async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<AcceptedPeer>> {
-    let from = stream.peer_addr()?.ip();
-    if stream.peek(&mut [0]).await? == 0 {
-        return Ok(None);
-    }
-    configure_socket(&stream, &node.view())?;
-    let tls = node.certificates.for_nodes();
-    let (mut incoming, cert_refusal) = match &tls {
-        Some(tls) => tls.accept(stream).await.map(|(stream, refusal)| (Incoming::Encrypted(stream), refusal))?,
-        None => (Incoming::Plain(stream), None),
-    };
-    let stream: &mut dyn Duplex = match &mut incoming {
-        Incoming::Plain(stream) => stream,
-        Incoming::Encrypted(stream) => stream,
-    };
-    let (hello, appended) = read_hello(stream).await?;
-    let is_trusted = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
-    let remote_refusal = (!is_trusted && !from.to_canonical().is_loopback()).then(|| {
-        "this node accepts other machines only with mutual TLS (--peer-tls-cert), or if started with --unprotected"
-            .to_owned()
-    });
-    let cluster = node.view().members.cluster;
-    let refused = cert_refusal
-        .or(remote_refusal)
-        .or_else(|| incompatibility(hello.versions, hello.cluster, cluster))
-        .or_else(|| node.refusal_of_peer(hello.capabilities))
-        .or_else(|| wildcard_refusal(node.peer_address(), hello.peer_address));
-    if refused.is_none() && cluster.0.is_none() {
-        seeds::note_caller(node, &hello);
-    }
-    let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
-    if is_itself && node.peer_address() == hello.peer_address {
-        node.peers.has_dialled_itself.store(true, Ordering::Relaxed);
-    }
-    let reply = if let Some(why) = refused {
-        Reply::Refused(why)
-    } else if let Some(why) = id_refusal(node, &hello).or_else(|| removed_refusal(node, &hello)) {
-        Reply::InUse(why)
-    } else if let Some(why) = unreachable_refusal(node, &hello).await {
-        Reply::Refused(why)
-    } else {
-        let capabilities = node.slots.capabilities();
-        Reply::Welcome(Welcome { versions: Versions::OURS, capabilities, cluster, node: node.id })
-    };
-    let salt = uuid::Uuid::new_v4().as_u64_pair().1;
-    // A joining node checks that it can reach this address.
-    stream.write_all(&encode(&(&reply, salt, Some(node.peer_address()), node.clock.reading()))).await?;
-    stream.flush().await?;
-    if let Reply::Refused(why) | Reply::InUse(why) = reply {
-        // The connection closes whether or not the refusal arrives.
-        let _ = stream.shutdown().await;
-        return Err(invalid(format!("node {} at {}: {why}", hello.node, hello.peer_address)));
-    }
-    if let Ok(reading) = postcard::from_bytes(&appended) {
-        node.clock.hear_first(hello.node, reading);
-    }
-    let sequence = Sequence::new(salt, hello.capabilities);
-    Ok(Some((incoming, hello, sequence)))
-}
-
-/// Probes an address, and returns the reason if it accepts no connection.
-pub(crate) async fn probe_error(address: SocketAddr) -> Option<String> {
-    match timeout(REACH_TIME, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => None,
-        Ok(Err(why)) => Some(why.to_string()),
-        Err(_) => Some("no answer".to_owned()),
-    }
-}
-
-/// Returns a refusal if a joining node is unreachable: it would be assigned partitions and receive nothing.
-async fn unreachable_refusal(node: &Node, hello: &Hello) -> Option<String> {
-    if node.view().members.nodes.contains_key(&hello.node) {
-        return None;
-    }
-    let address = hello.peer_address;
-    let why = probe_error(address).await?;
-    Some(format!(
-        "{} cannot reach it at {address}, its advertised address ({why}): make that address reachable, or start it with --peer-advertise HOST:PORT",
-        node.view().name(node.id)
-    ))
-}
-
-async fn read_hello(mut stream: &mut dyn Duplex) -> std::io::Result<(Hello, Vec<u8>)> {
-    let mut head = [0; MAGIC.len() + 1];
-    stream.read_exact(&mut head).await?;
-    match head.split_last() {
-        Some((version, magic)) if magic == MAGIC && *version == FORMAT => read_handshake(&mut stream).await,
-        Some((version, magic)) if magic == MAGIC => Err(invalid(format!(
-            "it uses handshake format {version}, this node format {FORMAT}: their releases are incompatible"
-        ))),
-        _ => Err(invalid("it does not speak the peer protocol")),
     }
 }
 
@@ -430,49 +322,6 @@ fn note_alive(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::
     removed_refusal(node, hello).map_or(Ok(()), |why| Err(invalid(why)))
 }
 
-/// Returns a refusal if either node advertises a wildcard address, at which a third node could not find it.
-fn wildcard_refusal(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
-    let (who, address) = [("this node", ours), ("it", theirs)].into_iter().find(|(_, it)| it.ip().is_unspecified())?;
-    Some(format!(
-        "{who} advertises the wildcard address {address}: start it with --advertise HOST, naming a host that other nodes can reach"
-    ))
-}
-
-/// Returns a refusal if the node's id is in use.
-fn id_refusal(node: &Node, hello: &Hello) -> Option<String> {
-    let now_ms = node.now_ms();
-    let objection = node.peers.with_callers(|callers| callers.objection(hello.node, hello.peer_address, now_ms))?;
-    Some(describe_objection(objection, hello))
-}
-
-/// Returns a refusal if the node was removed or replaced: no other node would receive its writes.
-fn removed_refusal(node: &Node, hello: &Hello) -> Option<String> {
-    let view = node.view();
-    is_former_member(hello.node, &view).then(|| {
-        let successor = view.members.nodes.iter().find(|(_, member)| member.replaces.contains(&hello.node));
-        let cause = match successor {
-            Some((successor, _)) => format!("{} replaced it", view.name(*successor)),
-            None => "it was removed from the cluster".to_owned(),
-        };
-        format!(
-            "{cause} while it was unreachable, so the cluster lacks the writes that only it has accepted since: start it with an empty data directory and --join, or on its own directory with --alone to inspect its data"
-        )
-    })
-}
-
-fn describe_objection(objection: Objection, hello: &Hello) -> String {
-    match objection {
-        Objection::Mine => format!(
-            "its node id {} is this node's own: a copied data directory must not run beside the original",
-            hello.node
-        ),
-        Objection::InUse(address) => format!(
-            "node id {} is in use at {address}: a copied data directory must not run beside the original; start this node with an empty one",
-            hello.node
-        ),
-    }
-}
-
 /// Delivers a frame's messages to the workers that serve their partitions.
 fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: CreditGuard, arrival: FrameArrival) {
     let credit_guard = Arc::new(credit_guard);
@@ -495,22 +344,4 @@ fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: Cred
         }
     }
     by_worker.into_iter().for_each(|(worker, messages)| send(worker, messages));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::wildcard_refusal;
-
-    #[test]
-    fn handshake_is_refused_if_either_node_advertises_a_wildcard_address() {
-        let address = |text: &str| text.parse().expect("an address");
-        let routable = address("10.0.0.1:17001");
-        assert_eq!(wildcard_refusal(routable, address("[::1]:1")), None);
-        for wildcard in ["0.0.0.0:17001", "[::]:17001"].map(address) {
-            let why = wildcard_refusal(wildcard, routable).expect("others could not reach it");
-            assert!(why.starts_with(&format!("this node advertises the wildcard address {wildcard}")), "{why}");
-            let why = wildcard_refusal(routable, wildcard).expect("others could not reach it");
-            assert!(why.starts_with("it advertises") && why.contains("--advertise HOST"), "{why}");
-        }
-    }
 }

@@ -3,6 +3,7 @@
 //! A copy of a volume has its original's identity. Without this check it would join the original cluster, whatever its seeds say.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -25,7 +26,7 @@ const SEEDS_FILE: &str = "seeds";
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 const REMEDY: &str = "to open a copy as a cluster of its own, add --fork-cluster NAME, or use --alone in place of --join; to join \
-    another cluster, start with an empty directory; to rejoin the old one, name one of its members";
+    another cluster, start with an empty directory; to rejoin the old one, name one of its members in --join";
 
 /// The kind of node that answers at an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,19 +58,37 @@ struct LastStart {
     seeds: String,
     /// The members that the node has not dialled, because they may be the originals of a copy.
     avoided: Vec<SocketAddr>,
+    /// The host name that it has advertised.
+    #[serde(default)]
+    name: Option<String>,
 }
 
-/// Fails if the seeds lead away from the node's cluster.
-pub(crate) async fn check_seeds(node: &Node) -> Result<(), Error> {
+/// Fails if the seeds lead away from the node's cluster, or if it has moved and has none. `moved_from` is its address in the stored
+/// member list, if that differs.
+pub(crate) async fn check_seeds(node: &Node, moved_from: Option<SocketAddr>) -> Result<(), Error> {
     let view = node.view();
     let seeds = node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(",");
-    let mut start = LastStart { address: node.peer_address(), seeds, avoided: Vec::new() };
+    let address = node.peer_address();
+    let name = node.options.advertised_name(address.port()).map(|name| name.to_string());
+    let mut start = LastStart { address, seeds, avoided: Vec::new(), name };
     let path = node.options.data.join(SEEDS_FILE);
     // The directory of an earlier release has no such file.
     let last: Option<LastStart> = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
 
-    if node.options.join.is_some() && view.members.current().count() > 1 && node.options.fork_cluster.is_none() {
+    let is_member = view.members.current().count() > 1 && node.options.fork_cluster.is_none();
+    if is_member && node.options.join.is_some() {
         start.avoided = addresses_to_avoid(node, &view, &start, last.as_ref()).await?;
+    } else if is_member {
+        let last_address = last.as_ref().map(|last| last.address).or(moved_from).unwrap_or(address);
+        // Where a name leads is the operator's choice.
+        let has_same_name = start.name.is_some() && last.as_ref().is_some_and(|last| last.name == start.name);
+        if last_address != address && !has_same_name {
+            if last.is_none() {
+                // The member list has the new address by now, so it would not stop the next start.
+                save(&LastStart { address: last_address, name: None, ..start }, &path);
+            }
+            return Err(refusal(&format!("its node ran at {last_address}, and this one has no seeds"), &view));
+        }
     }
     if !start.avoided.is_empty() {
         tracing::warn!(
@@ -79,10 +98,14 @@ pub(crate) async fn check_seeds(node: &Node) -> Result<(), Error> {
         node.peers.avoid(start.avoided.clone());
     }
     if !node.options.is_in_memory() && last.as_ref() != Some(&start) {
-        // The disk may be full. The next start then checks against the earlier seeds.
-        let _ = files::replace_durably(&path, &serde_json::to_vec(&start).unwrap_or_default());
+        save(&start, &path);
     }
     Ok(())
+}
+
+fn save(start: &LastStart, path: &Path) {
+    // The disk may be full. The next start then checks against the earlier seeds.
+    let _ = files::replace_durably(path, &serde_json::to_vec(start).unwrap_or_default());
 }
 
 async fn addresses_to_avoid(

@@ -162,7 +162,10 @@ impl Worker {
         let core = Core::new(actor, settings(&node, share), partitions, &disk.store);
         let core = core.and_then(|mut core| core.use_server_features(&disk.store).map(|()| core));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
-        let mut core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
+        let mut core = core
+            .with_procedures(Arc::new(Commands::of(&node)))
+            .with_read_budget(node.read_budget.clone())
+            .with_large_writes(node.large_writes(index).clone());
         core.use_capabilities(node.peers.common_capabilities());
         core.set_connection_mask(CONNECTION_MASK);
         core.set_feeds(&node.feeds.known.borrow().prefixes());
@@ -356,12 +359,36 @@ impl Worker {
     }
 
     fn must_defer(&self) -> bool {
-        !self.deferred.is_empty() || self.node.read_budget.bytes() >= HELD_BYTES
+        !self.deferred.is_empty() || !self.has_room()
     }
 
-    /// Starts deferred requests, as far as there is memory for their answers.
+    /// Returns whether there is memory for another request's answer, and for its writes.
+    fn has_room(&self) -> bool {
+        self.node.read_budget.bytes() < HELD_BYTES && !self.node.large_writes(self.index).are_too_many()
+    }
+
+    /// Forgets the large writes once the disk and the healthy peers have taken most of them.
+    fn note_large_writes_passed_on(&self) {
+        let large_writes = self.node.large_writes(self.index);
+        if large_writes.bytes() == 0 {
+            return;
+        }
+        let view = self.node.view();
+        let queued_for = |peer: &NodeId| self.node.peers.queued_bytes_for(*peer);
+        let peers = || view.alive.iter().filter(|peer| **peer != self.node.id && !view.is_impaired(**peer));
+        // A peer that misses a ping holds nothing up, unless all do: a quorum needs one of them.
+        let slowest_in_time = peers().filter(|peer| !view.is_overdue(**peer)).map(queued_for).max();
+        let queued_bytes = slowest_in_time.or(peers().map(queued_for).min()).unwrap_or(0);
+        // A node whose own disk is slow has stepped aside, and forwards its writes.
+        let disk_bytes = if view.is_impaired(self.node.id) { 0 } else { self.backlog_bytes };
+        if queued_bytes.max(disk_bytes) < replica::LargeWrites::MAX_BYTES / 2 {
+            large_writes.clear();
+        }
+    }
+
+    /// Starts deferred requests, as far as there is room.
     fn start_deferred(&mut self) {
-        while self.node.read_budget.bytes() < HELD_BYTES
+        while self.has_room()
             && let Some(next) = self.deferred.pop_front()
         {
             match next {
@@ -556,6 +583,7 @@ impl WorkerRef {
             let mut shard = worker.shards.lock(worker.index);
             let is_behind = shard.submit_wal(worker.index, &worker.node);
             worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
+            worker.note_large_writes_passed_on();
             let is_busy = worker.is_backlog_full();
             // Peers wait for a node that is briefly behind. One that has stepped aside refuses their deltas, and catches up later.
             let refuses_deltas = (is_busy || is_behind) && worker.can_forward_writes();

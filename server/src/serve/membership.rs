@@ -68,6 +68,11 @@ pub(super) fn join_of(options: &ServeOptions, opened: &Opened, peer_address: Soc
     if is_first && opened.members.is_some() {
         is_first = !keeps_own_cluster(options, brings_keys, peer_address);
     }
+    // It still has the dots of its cluster, so its deletions would apply there, also if they have left it no key.
+    if is_first && !options.bring_keys && opened.node_file.as_ref().is_some_and(NodeFile::has_run_alone) {
+        let why = "this directory of a member has run with --alone: join with an empty one, or add --bring-keys to merge what it has written and deleted since";
+        return Err(Error::Setting("--join".to_owned(), why.to_owned()));
+    }
     Ok(Join {
         is_first,
         brought_keys_in_one_slot: (is_first && brings_keys).then_some(had_one_slot(opened)),
@@ -88,6 +93,9 @@ pub(super) fn restore(
     let in_directory = |why| Error::Directory(options.data.clone(), why);
     let mut members = opened.members.clone();
     if options.alone {
+        if let Some(node_file) = opened.node_file.as_ref().filter(|_| !knows_no_peer(members.as_ref())) {
+            node_file.note_run_alone().map_err(in_directory)?;
+        }
         members = members.map(|stored| stored.alone(node, ClusterId(Some(Uuid::new_v4()))));
     }
     if let Some(name) = &options.fork_cluster {

@@ -19,6 +19,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use crate::acl::Load;
 use crate::error::Error;
 use crate::net::tls::Duplex;
 use crate::node::Node;
@@ -92,7 +93,7 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
     // No link opens before this, because a link makes the node a member at its new address.
-    rejoin::check_seeds(node).await?;
+    rejoin::check_seeds(node, moved_from).await?;
     tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
     tasks::start_on_network(node);
     tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
@@ -103,6 +104,10 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
     tokio::task::spawn_local(async move {
         wait_for_contact(&node).await;
         wait_for_decisions(&node).await;
+        apply_own_users(&node).await;
+        if let Some(why) = node.impossible_quorum(node.view().members.replicas()) {
+            tracing::error!("{why}");
+        }
         while node.is_loading.load(Ordering::Relaxed) {
             tokio::time::sleep(CONTACT_POLL_TIME).await;
         }
@@ -113,11 +118,24 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
                 "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
             );
         }
+        node.membership.has_started.send_replace(true);
         for port in listeners {
             tokio::task::spawn_local(accept_until_drained(port, Arc::clone(&node)));
         }
     });
     Ok(())
+}
+
+/// Applies a new `--requirepass` or ACL file before any client is served.
+async fn apply_own_users(node: &Arc<Node>) {
+    if let Err(why) = node.apply_own_users(Load::Changes) {
+        tracing::error!("cannot apply the new --requirepass or ACL file: {why}");
+        std::process::exit(1);
+    }
+    node.exchange_metadata().await;
+    if node.acl.hides_requirepass() {
+        tracing::warn!("--requirepass is outdated: a command has given the user default other passwords");
+    }
 }
 
 /// Finds a node at one of the `--join` addresses. An existing member does not need it: other members may return first, or the

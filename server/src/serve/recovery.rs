@@ -184,6 +184,10 @@ fn recover(
         finish_repair(records, identity, members.as_ref(), loss)?;
         if is_any_kept && !loss.is_nothing() {
             losses.add(&format!("the disk was damaged (see the folder that ends in {suffix}); lost: {loss}"))?;
+            // With `repair`, the operator has accepted the loss beforehand.
+            if options.when_damaged != WhenDamaged::Repair {
+                losses.await_operator()?;
+            }
         }
         if needs_bootstrap && losses.has_sole_writes() {
             losses.add(&format!(

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::command::admin::acl::reload as reload_acl;
+use crate::acl::Load;
 use crate::error::Error;
 use crate::node::Node;
 use crate::os::signals::Hangups;
 
-fn reload(node: &Node) {
+fn reload(node: &Arc<Node>) {
     match node.certificates.reload() {
         Ok(true) => tracing::info!("SIGHUP: reloaded the certificates"),
         Ok(false) if node.options.aclfile.is_none() && node.options.sync.sync_keys.is_none() => {
@@ -16,7 +16,7 @@ fn reload(node: &Node) {
         Ok(false) => {}
         Err(why) => tracing::error!("SIGHUP: keeping the current certificates: {why}"),
     }
-    match node.options.aclfile.as_ref().map(|_| reload_acl(node)) {
+    match node.options.aclfile.as_ref().map(|_| node.load_acl_file(Load::Changes)) {
         Some(Ok(())) => tracing::info!("SIGHUP: reloaded the ACL file"),
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current users: {why}"),
         None => {}

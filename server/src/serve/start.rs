@@ -24,6 +24,7 @@ use crate::node::activity::Activity;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
+use crate::node::settings::change::check_quorum;
 use crate::node::shards::{AbortOnPanic, Shards};
 use crate::node::slot_moves::SlotMoves;
 use crate::node::snapshots::Snapshots;
@@ -98,6 +99,14 @@ impl Node {
         let Restored { cluster, has_one_slot, moved_from } =
             membership::restore(&options, application.is_some(), &opened, &join, name, sockets.addresses)?;
 
+        // A joining node does not know the number of replicas yet. Its health reports such a quorum.
+        if !join.is_first {
+            for (flag, nodes) in [("--read-quorum", options.read_quorum), ("--write-quorum", options.write_quorum)] {
+                check_quorum(nodes, cluster.view().members.replicas())
+                    .map_err(|why| Error::Setting(flag.to_owned(), why))?;
+            }
+        }
+
         let (links, link_requests) = unbounded_channel();
         let parts = Parts {
             identity: opened.identity,
@@ -124,14 +133,12 @@ impl Node {
         node.initialize();
         tasks::start_threads(&node, opened.needs_bootstrap)?;
         let Sockets { clients, unix, peers, http, addresses } = sockets;
-        let ready = http::start(&node, http)?;
+        http::start(&node, http)?;
         // The workers come first: a node that answers its peers gets their requests.
         start_workers(&node, receivers)?;
         network::start_thread(&node, Network { clients, unix, peers, link_requests, moved_from })?;
         load.map_or(Ok(()), |load| load.run(&node))?;
         node.is_loading.store(false, Ordering::Relaxed);
-        // HTTP answers only once the workers run. There is no receiver if it is off.
-        let _ = ready.send(());
         Ok(Running { node, client_address: addresses.client })
     }
 
@@ -213,7 +220,10 @@ impl Node {
             latencies: Default::default(),
             slow_log: Default::default(),
             merges: AtomicU64::new(0),
-            workers: inboxes.into_iter().map(|inbox| WorkerHandle { inbox, is_busy: false.into() }).collect(),
+            workers: inboxes
+                .into_iter()
+                .map(|inbox| WorkerHandle { inbox, is_busy: false.into(), large_writes: Default::default() })
+                .collect(),
             options,
         }
     }
@@ -223,14 +233,13 @@ impl Node {
         for loss in self.storage.losses.all() {
             tracing::warn!("a loss of data is not acknowledged yet: {loss}");
         }
-        if self.options.sync.sync_keys.is_some() && self.sync.address.is_none() && self.acl.is_open() {
-            tracing::warn!(
-                "a proxy in front of --http can open every key to its clients, because this node has no password: send devices to --sync-listen"
-            );
+        if self.storage.losses.awaits_operator() {
+            tracing::error!("this node serves no key until you accept the loss: dotted status --acknowledge-loss");
         }
         if let Some(address) = self.sync.address {
             tracing::info!("devices sync at ws://{address}/sync");
         }
+        self.clients.set_output_limits(self.options.client_output_buffer_limit);
         self.keep_initial_settings();
         let has_unused_schedule = self.options.is_in_memory() && !self.options.save.is_empty();
         let schedule = has_unused_schedule.then(|| ("save".to_owned(), self.options.save.to_string()));

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! file `lost`         one line of text for each loss
+//! file `not-serving`  empty; exists while the node refuses commands on its repaired records
 //! file `sole-writes`  empty; exists while the node holds acknowledged writes that no other node does
 //! ```
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use replica::SoleWrites;
@@ -16,9 +18,13 @@ use crate::os::files::{remove_durably, replace_durably};
 use crate::os::logging::one_line;
 
 const LOST: &str = "lost";
+const NOT_SERVING: &str = "not-serving";
 const SOLE_WRITES: &str = "sole-writes";
 /// The length at which the description of a loss is cut. The log has all of it.
 const MAX_DESCRIPTION_CHARS: usize = 400;
+
+/// The error of a node that [awaits an operator](Losses::awaits_operator).
+pub(crate) const LOSS_NOT_ACCEPTED: &str = "DATALOSS a damaged disk has lost writes, so keys may have older values: see DOT.LOSS LIST, and accept that with DOT.LOSS ACK; nothing was changed";
 
 /// A node's unacknowledged losses.
 #[derive(Debug, Default)]
@@ -26,6 +32,7 @@ pub(crate) struct Losses {
     /// `None` for an in-memory node.
     directory: Option<PathBuf>,
     descriptions: Mutex<Vec<String>>,
+    awaits_operator: AtomicBool,
     /// The last report of each worker.
     sole_writes: Mutex<Vec<SoleWrites>>,
     pub(crate) sole_writes_changed: Notify,
@@ -47,6 +54,7 @@ impl Losses {
         Self {
             directory: directory.map(Path::to_owned),
             descriptions: Mutex::new(descriptions),
+            awaits_operator: AtomicBool::new(directory.is_some_and(|directory| directory.join(NOT_SERVING).exists())),
             sole_writes: Mutex::new(vec![SoleWrites::Unknown; workers]),
             sole_writes_changed: Notify::new(),
         }
@@ -70,10 +78,25 @@ impl Losses {
         self.directory.iter().try_for_each(|directory| replace_durably(&directory.join(LOST), text.as_bytes()))
     }
 
+    /// Makes the node refuse commands on keys until the losses are acknowledged, also after a restart.
+    pub(crate) fn await_operator(&self) -> io::Result<()> {
+        self.awaits_operator.store(true, Ordering::Relaxed);
+        self.directory.iter().try_for_each(|directory| replace_durably(&directory.join(NOT_SERVING), b""))
+    }
+
+    #[inline]
+    pub(crate) fn awaits_operator(&self) -> bool {
+        self.awaits_operator.load(Ordering::Relaxed)
+    }
+
     /// Clears the record, and returns the number of losses that it had.
     pub(crate) fn acknowledge(&self) -> io::Result<usize> {
         let mut all = lock(&self.descriptions);
-        self.directory.iter().try_for_each(|directory| remove_durably(&directory.join(LOST)))?;
+        if let Some(directory) = &self.directory {
+            remove_durably(&directory.join(NOT_SERVING))?;
+            remove_durably(&directory.join(LOST))?;
+        }
+        self.awaits_operator.store(false, Ordering::Relaxed);
         Ok(std::mem::take(&mut *all).len())
     }
 

@@ -24,6 +24,9 @@ const ONE_SLOT: &str = "one-slot";
 /// The file with the slot rules, once keys have moved between slots: the rules, and their CRC32.
 const SLOT_RULES: &str = "slot-rules";
 
+/// The file that says that a member was opened with `--alone`, and has joined no cluster since.
+const RAN_ALONE: &str = "ran-alone";
+
 /// The contents of the node file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetadata {
@@ -107,13 +110,22 @@ impl NodeFile {
         self.directory.join(ONE_SLOT).exists()
     }
 
-    /// Removes the one-slot marker and the slot rules, when the node joins another cluster.
+    /// Removes the markers and the slot rules, when the node joins another cluster.
     ///
     /// # Errors
     /// If a file cannot be removed.
     pub fn forget_one_slot(&self) -> io::Result<()> {
-        let paths = [ONE_SLOT, SLOT_RULES].map(|name| self.directory.join(name));
+        let paths = [ONE_SLOT, SLOT_RULES, RAN_ALONE].map(|name| self.directory.join(name));
         paths.iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)
+    }
+
+    pub(crate) fn note_run_alone(&self) -> io::Result<()> {
+        let path = self.directory.join(RAN_ALONE);
+        retry_while_full(&path, || files::replace_durably(&path, b""))
+    }
+
+    pub(crate) fn has_run_alone(&self) -> bool {
+        self.directory.join(RAN_ALONE).exists()
     }
 
     /// Returns the encoded slot rules, unless their file is missing or damaged. It exists for the same reason as the marker.

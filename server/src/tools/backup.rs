@@ -58,7 +58,7 @@ pub struct BackupOptions {
     /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// Include the cluster's users (DOT.ACL), with the hashes of their passwords.
+    /// Include the cluster's users (those that commands have set), with the hashes of their passwords.
     #[arg(long)]
     users: bool,
     /// The format of the file [default: commands, or rdb with --rdb-target or --rdb-version].

@@ -179,7 +179,7 @@ fn check_member(member: &Member, findings: &mut Findings) -> Option<NodeReport> 
             if why.starts_with("WRONGPASS") || why.starts_with("NOAUTH") || why.starts_with("ERR AUTH") =>
         {
             findings.fail(format!(
-                "{name} runs at {address}, but has another password or lacks this user: use DOT.ACL SETUSER, or give all \
+                "{name} runs at {address}, but has another password or lacks this user: use ACL SETUSER, or give all \
                  nodes the same --requirepass and ACL file"
             ));
             None
@@ -383,27 +383,19 @@ fn check_listeners(report: &NodeReport, findings: &mut Findings) {
         (_, true, _) => findings
             .ok(format!("{name} requires a password (sent unencrypted, unless clients use --tls-listen or --https)")),
     }
-    if !report.setting("sync-keys").is_empty()
-        && report.setting("sync-listen").is_empty()
-        && !requires_password(&report.address)
-    {
-        findings.warn(format!("{name} has no password, so a proxy in front of --http can open every key to its clients: send devices to --sync-listen"));
-    }
     let peer = report.info("peer_address");
     if ip_of(peer).is_ok_and(|ip| ip.is_unspecified()) {
         findings.warn(format!("{name} advertises the wildcard address {peer} to other nodes: set --advertise"));
     } else if is_open(peer) {
         let has_tls = !report.setting("peer-tls-cert").is_empty();
-        match (has_tls, is_unprotected) {
-            (true, _) => findings.ok(format!("the links from {name} to other nodes are encrypted")),
-            (false, true) => findings.warn(format!(
-                "the peer port of {name}, {peer}, requires no certificate: make sure that only members can reach it, \
-                 or set --peer-tls-cert"
-            )),
-            (false, false) => findings.warn(format!(
-                "the peer port of {name}, {peer}, accepts local nodes only: remote nodes need certificates \
-                 (--peer-tls-cert), or --unprotected on a trusted network"
-            )),
+        if has_tls {
+            findings.ok(format!("the links from {name} to other nodes are encrypted"));
+        } else if requires_password(&report.address) {
+            findings.ok(format!(
+                "the peer port of {name} requires a secret (its links are unencrypted, unless you set --peer-tls-cert)"
+            ));
+        } else if is_unprotected {
+            findings.warn(format!("the peer port of {name}, {peer}, has no password: set --requirepass"));
         }
     }
     if report.setting("faults") == "true" {

@@ -231,17 +231,17 @@ fn format_plan(plan: &OwnedFrame) -> String {
     format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{unspread}{warnings}")
 }
 
-/// Describes the spread of the default slot that follows a plan.
+/// Describes the spread of the default slot, which an operator may start after a plan.
 fn format_spread(spread: &OwnedFrame) -> String {
     let sets = field(spread, "stays-together");
     if sets.starts_with("ALL") {
-        return "all keys stay in one slot, because a script needs them all: DOT.SLOTS SPREAD ALL ends that\n"
+        return "some nodes get no keys yet: all stay in one slot, because a script needs them all; DOT.SLOTS SPREAD ALL ends that\n"
             .to_owned();
     }
     let together = if sets.is_empty() {
         "no keys stay together".to_owned()
     } else {
-        format!("these stay in one slot, as scripts or transactions need: {sets} (DOT.SLOTS SPREAD ends that)")
+        format!("these stay in one slot, as scripts or transactions need: {sets} (DOT.SLOTS SPREAD ALL ends that)")
     };
     let time = match named(spread, "seconds") {
         Some(OwnedFrame::Integer(seconds @ ..120)) => format!("about {} s", seconds.max(&1)),
@@ -249,7 +249,7 @@ fn format_spread(spread: &OwnedFrame) -> String {
         _ => "an unknown time".to_owned(),
     };
     format!(
-        "then up to {} keys spread from one slot over all, in {time}, and keys of different slots have no common order any more\n{together}\n",
+        "some nodes get no keys yet, because all are in one slot: DOT.SLOTS SPREAD spreads up to {} keys in {time}, and keys of different slots then have no common order\n{together}\n",
         field(spread, "keys")
     )
 }

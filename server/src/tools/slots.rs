@@ -42,16 +42,9 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
     let owners = nodes(layout).iter().filter(|node| number_in(node, "capacity") > 0).count();
     let has_all_keys = owners as i64 <= number_in(layout, "replicas");
     if let Some(OwnedFrame::Array(together)) = named(&status, "stays-together") {
-        let text = describe_default_slot(together);
-        if has_all_keys {
-            findings.push(Finding { text, needs_attention: false });
-        } else if field(&status, "due") == "spread" {
-            let text = format!("{text}; the spread begins ten seconds after the new nodes have their partitions");
-            findings.push(Finding { text, needs_attention: true });
-        } else {
-            let text = format!(
-                "{text}; a spread needs more reachable owners than replicas, all on 0.6.0 or later and with auto-slots"
-            );
+        findings.push(Finding { text: describe_default_slot(together), needs_attention: false });
+        let text = field(&status, "without-keys");
+        if !text.is_empty() {
             findings.push(Finding { text, needs_attention: true });
         }
         return findings;
@@ -60,7 +53,7 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
     let is_small_cluster = owners > 1 && has_all_keys;
     if field(&status, "policy") == "unset" && is_small_cluster && !is_one_slot {
         let text = "keys are spread over slots, although every node holds them all: DOT.SLOTS DEFAULT gives them the order and \
-                    atomicity of one Redis until the cluster grows, and DOT.SLOTS SPREAD ALL keeps all cores in use";
+                    atomicity of one Redis, and DOT.SLOTS SPREAD ALL keeps all cores in use";
         findings.push(Finding { text: text.to_owned(), needs_attention: false });
     }
     let Ok(sizes) = client.call_line("DOT.SLOTS SIZES") else { return findings };
@@ -79,7 +72,7 @@ pub(super) fn findings(client: &mut Client, layout: &OwnedFrame) -> Vec<Finding>
 
 /// Describes the default slot, and the rules that will outlast it.
 fn describe_default_slot(together: &[OwnedFrame]) -> String {
-    let text = "all keys are in one slot, as in one Redis, until there are more nodes than replicas";
+    let text = "all keys are in one slot, as in one Redis";
     let mut sets = Vec::new();
     for rule in together {
         let set = format!("{} {}", field(rule, "keys"), field(rule, "name").escape_debug());
@@ -88,6 +81,6 @@ fn describe_default_slot(together: &[OwnedFrame]) -> String {
     if sets.is_empty() {
         text.to_owned()
     } else {
-        format!("{text}; these stay together even then: {}", sets.join(", "))
+        format!("{text}; these stay together after DOT.SLOTS SPREAD: {}", sets.join(", "))
     }
 }

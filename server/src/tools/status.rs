@@ -123,8 +123,10 @@ impl Report<'_> {
             let all = nodes(self.layout).len();
             faults.push(format!("{} of {all} members are unreachable: {}", silent.len(), silent.join(", ")));
         }
-        if !self.info("disk_problems").is_empty() {
-            faults.push(self.info("disk_problems").to_owned());
+        for problem in ["disk_problems", "impossible_quorum"].map(|name| self.info(name)) {
+            if !problem.is_empty() {
+                faults.push(problem.to_owned());
+            }
         }
         if self.info("damage_met") == "1" {
             faults.push(format!("{own} found damaged records: restart it to repair them"));

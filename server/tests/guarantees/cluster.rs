@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use clap::{Args as _, FromArgMatches as _};
 use replica::{
     Action, Actor, Answer, Brief, ByteString, Change, ClusterId, Core, Event, Evictable, Incarnation, Member, Members,
-    Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Request, RequestId, Settings, TICK_MS, Ticket, View,
+    Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Presence, Request, RequestId, Settings, TICK_MS,
+    Ticket, View,
 };
 use server::command::{self, Arguments};
 use server::config::ServeOptions;
@@ -103,6 +104,8 @@ struct Replica {
     core: Core,
     disk: Disk,
     skew_ms: u64,
+    /// The partitions that it owns, and has yet to bootstrap.
+    unfilled: Vec<PartitionId>,
 }
 
 /// Events that a node has made at once.
@@ -198,6 +201,7 @@ impl Cluster {
                 core: core(actor, settings, &[partition, spare], &mut disk, &node),
                 disk,
                 skew_ms: *skew_ms,
+                unfilled: Vec::new(),
             }
         };
         let replicas = ids.zip(skews_ms).map(replica).collect();
@@ -259,7 +263,13 @@ impl Cluster {
         let alive = self.side(node).into_iter().map(|other| self.replicas[other].actor.node).collect();
         let zone = |(at, replica): (usize, &Replica)| (replica.actor.node, (at % self.zones).to_string());
         let zones = self.replicas.iter().enumerate().map(zone).filter(|_| self.zones > 1).collect();
-        view(self.replicas[node].actor.node, self.replicas.len(), alive, zones)
+        let view = view(self.replicas[node].actor.node, self.replicas.len(), alive, zones);
+        let Some(filling) = self.replicas.iter().find(|replica| !replica.unfilled.is_empty()) else { return view };
+        let mut members = view.members.clone();
+        for partition in &filling.unfilled {
+            members.nodes.get_mut(&filling.actor.node).unwrap().filled.set(*partition, Presence::Out);
+        }
+        Arc::new(view.followed_by(members, view.alive.clone()))
     }
 
     /// Cuts these nodes off; none: heals.
@@ -297,6 +307,17 @@ impl Cluster {
         replica.core = core(replica.actor, self.settings, &[self.partition, self.spare], &mut replica.disk, &self.node);
         self.network.lose_in_flight(|link| link.to == node);
         self.announce_links();
+    }
+
+    /// Restarts an owner on an empty disk, so that it bootstraps as a new owner does.
+    pub fn replace_disk(&mut self, node: usize) {
+        self.replicas[node].disk = if self.paths.log { Disk::default() } else { Disk::for_batches() };
+        self.replicas[node].unfilled = vec![self.partition, self.spare];
+        self.restart(node);
+    }
+
+    pub fn is_bootstrapping(&self) -> bool {
+        self.replicas.iter().any(|replica| !replica.unfilled.is_empty())
     }
 
     /// Do the owners have the same data, and every event that any node has?
@@ -443,6 +464,12 @@ impl Cluster {
             Action::Answer(id, answer) => {
                 self.times_ms.push(self.now_ms);
                 self.answers.insert(id, answer);
+            }
+            Action::Filled(partition, _) if self.replicas[node].unfilled.contains(&partition) => {
+                self.replicas[node].unfilled.retain(|unfilled| *unfilled != partition);
+                for other in 0..self.replicas.len() {
+                    self.queue.push_back((other, Event::View(self.view(other))));
+                }
             }
             Action::Alarm(what) => panic!("{what}"),
             _ => {}

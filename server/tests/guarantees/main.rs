@@ -19,6 +19,7 @@ mod no_edit_lost;
 mod paths;
 mod scenario;
 mod spec;
+mod whole_documents;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -148,4 +149,15 @@ fn examples_in_guarantees_md_match_the_server_and_the_specification() {
     for example in examples {
         example.check().unwrap_or_else(|fault| panic!("{}", example.text(&fault)));
     }
+}
+
+/// The other scenarios seldom remove a sketch beside a write of it.
+#[test]
+fn sketches_reply_as_the_specification_says() {
+    moves::check(200, |line, _, rng| {
+        let Line::Run { node, .. } = line else { return vec![line] };
+        let commands = ["PFADD # p", "PFADD # q", "PFADD # r", "PFADD # s", "PFCOUNT #", "PFCOUNT #", "DEL #"];
+        let command = rng.choice(commands).unwrap().replace('#', "{t}p0");
+        vec![Line::Run { node, command, reply: None }]
+    });
 }

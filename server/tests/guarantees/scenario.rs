@@ -267,6 +267,7 @@ impl Run {
             stamps,
             actor,
             is_blind: self.cluster.owners(node).is_empty(),
+            lacks_an_owner: self.cluster.owners(node).len() < 3,
             is_volatile: self.cluster.is_volatile,
         };
         Side {

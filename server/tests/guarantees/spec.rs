@@ -8,6 +8,7 @@ mod conflicts;
 mod eviction;
 mod expiry;
 mod fields;
+mod sketches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ enum Type {
     Zset,
     List,
     Stream,
-    /// The state of a consumer group, and TTLs. Neither is a type.
+    /// The state of a consumer group or of a sketch, and TTLs. Neither is a type.
     Group,
     Expiry,
 }
@@ -104,6 +105,7 @@ pub struct Moment {
     pub actor: Option<replica::Actor>,
     /// Is no owner in reach?
     pub is_blind: bool,
+    pub lacks_an_owner: bool,
     /// Do nodes evict only keys with a TTL?
     pub is_volatile: bool,
 }

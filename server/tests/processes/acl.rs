@@ -1,7 +1,7 @@
 //! Users and what they may do: kept in a file, held to in scripts and transactions that are carried out elsewhere, and
 //! over HTTP.
 
-use crate::support::{Client, Http, Process, in_memory, three_nodes};
+use crate::support::{Client, Http, Process, in_memory, three_spread_nodes};
 use base64::Engine as _;
 
 fn as_user(node: &Process, user: &str) -> Client {
@@ -89,16 +89,12 @@ fn acl_changes_apply_to_open_connections_at_once() {
     assert_eq!(root.run("PING"), "PONG");
 }
 
-/// The user is one of the node that is asked; its keys are coordinated by each of the three.
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn scripts_and_transactions_keep_the_callers_acl_on_any_coordinator() {
     let folder = tempfile::tempdir().expect("a directory");
-    let [a, b, c] = three_nodes(folder.path());
+    let [a, b, c] = three_spread_nodes(folder.path());
     assert_eq!(a.client().run("ACL SETUSER ann on >secret ~{k*}mine &* +@all -lpush"), "OK");
-    for other in [&b, &c] {
-        assert!(other.client().run("AUTH ann secret").starts_with("WRONGPASS"), "users are of one node");
-    }
     let (mut root, mut ann) = (c.client(), as_user(&a, "ann"));
     for key in 0..30 {
         let (mine, yours) = (format!("{{k{key}}}mine"), format!("{{k{key}}}yours"));

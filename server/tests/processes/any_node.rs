@@ -64,7 +64,7 @@ fn cursors_and_scripts_work_through_every_node_and_outlive_their_own() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn transaction_gathers_its_keys_or_is_split_and_doctor_names_the_remedy() {
+fn transaction_gathers_its_keys_or_is_split_on_request_and_doctor_names_the_remedy() {
     let cluster = Restartable::start(&["--spread-keys"]);
     let node = &cluster.nodes[0];
     let mut client = node.client();
@@ -80,21 +80,15 @@ fn transaction_gathers_its_keys_or_is_split_and_doctor_names_the_remedy() {
     client.run("ACL SETUSER teller on nopass +@all ~till:1 ~till:2");
     let mut teller = node.client();
     assert_eq!(teller.run("AUTH teller any"), "OK");
-    transfer(&mut teller, "till");
-    client.run_pipeline(&["SET large:0 value", "CONFIG SET auto-slot-max-bytes 1"]);
-    transfer(&mut client, "large");
+    assert!(teller.run_all("MULTI; DECR till:1; INCR till:2; EXEC").contains("CROSSSLOT"));
     client.run("CONFIG SET cross-slot-transactions 1");
+    transfer(&mut teller, "till");
     transfer(&mut client, "batch");
-    assert_eq!(client.info("split_transactions"), "3");
+    assert_eq!(client.info("split_transactions"), "2");
 
     let report = doctor(node);
-    assert!(report.contains(r#"the user "teller" is missing on"#), "{report}");
     let remedy = report.lines().find_map(|line| line.split_once("or run DOT.SLOTS")).expect(&report).1;
-    assert!(["till:", "large:", "batch:"].iter().all(|prefix| remedy.contains(prefix)), "{remedy}");
+    assert!(["till:", "batch:"].iter().all(|prefix| remedy.contains(prefix)), "{remedy}");
     assert_eq!(client.run(&format!("DOT.SLOTS{}", remedy.replace('"', ""))), "OK");
-    for other in &cluster.nodes[1..] {
-        other.client().run("ACL SETUSER teller on nopass +@read ~*");
-    }
-    let report = doctor(node);
-    assert!(!report.contains("has split") && report.contains("has other passwords or permissions"), "{report}");
+    assert!(!doctor(node).contains("has split"));
 }

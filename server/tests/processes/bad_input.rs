@@ -258,14 +258,15 @@ fn client_limit_leaves_file_descriptors_for_storage() {
 /// A node that is started with a password must not accept clients without one.
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn requirepass_overridden_by_the_acl_file_fails_the_start_or_is_logged() {
+fn requirepass_overridden_by_the_acl_file_fails_the_start() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");
     let serve = |line: &str| {
         std::fs::write(&file, line).unwrap();
         Process::try_serve(&data.path().join("node"), &["--aclfile", file.to_str().unwrap(), "--requirepass", "new"])
     };
-    let why = serve("user default on nopass ~* &* +@all\n").err().unwrap();
-    assert!(why.contains("remove one of the two"), "{why}");
-    serve("user default on >old ~* &* +@all\n").unwrap().until_logged("--requirepass is not a valid password");
+    for line in ["user default on nopass ~* &* +@all\n", "user default on >old ~* &* +@all\n"] {
+        let why = serve(line).err().unwrap();
+        assert!(why.contains("remove one of the two"), "{why}");
+    }
 }

@@ -193,3 +193,16 @@ fn frozen_or_killed_coordinator_fails_no_retryable_command_of_a_batch() {
     });
     assert!(metric(&b, "batched_commands_total") > 100);
 }
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn at_maxmemory_a_batch_refuses_only_its_commands_that_add_data() {
+    let (_data, nodes) = cluster(&[]);
+    let value = "v".repeat(1_000);
+    (0..500).for_each(|n| assert_eq!(nodes[0].client().call(&["SET", &format!("k:{n}"), &value]), "OK"));
+    // Only the coordinator knows that it is full.
+    assert_eq!(nodes[0].client().run("CONFIG SET maxmemory 1000"), "OK");
+    nodes[0].client().until("SET more v", |reply| reply.starts_with("OOM"));
+    let replies = nodes[1].client().run_pipeline(&["SET a v", "DEL k:1", "SET b v", "DEL k:2", "EXISTS k:1 k:3"]);
+    assert_eq!(codes_of(&replies), ["OOM", "1", "OOM", "1", "1"]);
+}

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
-use crate::support::{Process, in_memory, three_spread_nodes};
+use crate::support::{Process, dotted, in_memory, stdout_of, three_spread_nodes};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
@@ -56,7 +56,7 @@ fn concurrent_bucket_settings_merge_to_the_strictest_until_overwritten() {
     }
     assert_eq!(c.run("DOT.BUCKET SET k R 1"), "OK");
     for client in [&mut a, &mut b, &mut c] {
-        client.until("DOT.BUCKET GET k", |found| found == "prefix\nk\nsettings\nR\n1\nsiblings\n1");
+        client.until("DOT.BUCKET GET k", |found| found == "prefix\nk\nsettings\nR\n1\nW\n3\nSTRICT\n1\nsiblings\n1");
     }
 }
 
@@ -98,8 +98,58 @@ fn invalid_bucket_settings_are_refused() {
     }
     assert!(client.run("DOT.BUCKET SET q R 1").contains("the limit of 256 buckets"));
     assert_eq!(client.run("DOT.BUCKET SET p7 R 1 W 1"), "OK");
-    assert!(client.run("DOT.BUCKET SET p8 W 5").starts_with("ERR keys have 3 owners"));
+    assert!(client.run("DOT.BUCKET SET p8 W 5").contains("keys that have 3 owners"));
     // While there are fewer nodes, one that asks for more fails its requests as DOT.WITH does.
     assert_eq!(client.run("DOT.BUCKET SET p8 W 3"), "OK");
     assert!(client.run("SET p8 v").starts_with("ERR the key has 1 owners"));
+}
+
+#[test]
+fn set_changes_only_the_options_that_it_names_and_unset_removes_them() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    client.call(&[
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=rules\nredis.register_function('owners', function() return false end)",
+    ]);
+    let options = [
+        "CHECK owners",
+        "LOCALITY CLUSTER",
+        "CONDITIONAL",
+        "FEED 7d",
+        "EVICTABLE",
+        "W 1",
+        "STRICT",
+        "TIMEOUT 900",
+        "ONESLOT",
+    ];
+    let mut states = Vec::new();
+    for option in options {
+        assert_eq!(client.run(&format!("DOT.BUCKET SET report: {option}")), "OK");
+        states.push(client.run("DOT.BUCKET GET report:1"));
+    }
+    let all = states.pop().unwrap();
+    assert!(options.iter().all(|option| all.contains(option.split(' ').next().unwrap())), "{all}");
+    assert!(client.run("DOT.BUCKET UNSET report: FEED 7d").starts_with("ERR"));
+    assert_eq!(client.run("DOT.BUCKET UNSET other: FEED"), "0");
+    for (option, before) in options[1..].iter().zip(states).rev() {
+        assert_eq!(client.run(&format!("DOT.BUCKET UNSET report: {}", option.split(' ').next().unwrap())), "1");
+        assert_eq!(client.run("DOT.BUCKET GET report:1"), before, "{option}");
+    }
+    assert_eq!(client.run("DOT.BUCKET UNSET report: CHECK"), "1");
+    assert!(!client.run("DOT.BUCKET GET report:1").contains("owners"));
+}
+
+#[test]
+fn restore_with_replace_leaves_a_bucket_as_the_backup_has_it() {
+    let (node, data) = (in_memory(&[]), tempfile::tempdir().unwrap());
+    let file = data.path().join("backup").display().to_string();
+    let mut client = node.client();
+    client.run("DOT.BUCKET SET report: W 1");
+    let before = client.run("DOT.BUCKET LIST");
+    stdout_of(&dotted(&["backup", &file, "--node", &node.address]));
+    client.run("DOT.BUCKET SET report: EVICTABLE");
+    stdout_of(&dotted(&["restore", &file, "--replace", "--node", &node.address]));
+    assert_eq!(client.run("DOT.BUCKET LIST"), before);
 }

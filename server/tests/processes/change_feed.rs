@@ -144,7 +144,7 @@ fn cursor_that_cannot_continue_gets_an_error_that_says_why() {
     }
     client.run("DOT.BUCKET SET n: FEED 2h W 1");
     assert_eq!(consumer.read(&mut client), "");
-    client.run("DOT.BUCKET SET n: W 1");
+    client.run("DOT.BUCKET UNSET n: FEED");
     assert!(consumer.error(&mut client).contains("NOFEED"));
     for bad in ["FEED", "FEED 0", "FEED soon", "FEED 1ms", "FEED 1s FEED 2s"] {
         assert!(client.run(&format!("DOT.BUCKET SET n: {bad}")).contains("ERR"), "{bad}");

@@ -96,3 +96,16 @@ fn status_doctor_and_a_metric_name_a_setting_that_differs_until_the_cluster_sets
     assert_eq!(a.client().run("DOT.CONFIG SET conditional-quorum 0"), "OK");
     assert_eq!(a.client().info("differing_settings"), "");
 }
+
+#[test]
+fn quorum_above_the_replicas_is_refused_wherever_it_is_set() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    for command in ["CONFIG SET write-quorum 4", "DOT.CONFIG SET read-quorum 4", "DOT.BUCKET SET k PW 4"] {
+        assert!(client.run(command).contains("can never be met"), "{command}");
+    }
+    assert_eq!(client.run_all("SET k v; GET k; DOT.CONFIG SET write-quorum 3"), "OK; v; OK");
+    assert!(client.run("DOT.LAYOUT STAGE REPLICAS 2").contains("can never be met"));
+    let data = tempfile::tempdir().unwrap();
+    assert!(Process::try_serve(data.path(), &["--write-quorum", "4"]).err().unwrap().contains("can never be met"));
+}

@@ -1,4 +1,4 @@
-//! `DOT.ACL`: the users of the whole cluster.
+//! The users of the whole cluster: `ACL`, `DOT.ACL`, ACL files and `--requirepass`.
 
 use crate::support::{Process, Restartable, dotted, in_memory, logged_in, stdout_of, three_nodes, values_of};
 
@@ -16,7 +16,7 @@ fn source_of(node: &Process, user: &str) -> String {
 }
 
 #[test]
-fn own_commands_win_over_the_cluster_and_that_over_the_file() {
+fn cluster_wins_over_an_unchanged_file_also_after_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");
     std::fs::write(&file, "user shop on >file +get ~*\nuser old on >file\n").unwrap();
@@ -25,24 +25,139 @@ fn own_commands_win_over_the_cluster_and_that_over_the_file() {
     let mut client = node.client();
     assert_eq!(client.run_all("DOT.ACL SETUSER shop resetpass >secret; DOT.ACL DELUSER old unknown"), "OK; 1");
     assert_eq!(logged_in(&node, "shop").run("GET k"), "(nil)", "it starts from the file's user");
-    assert_eq!(client.run_all("ACL SAVE; ACL LOAD"), "OK; OK");
+    assert_eq!(client.run("ACL LOAD"), "OK");
     assert!(!may_log_in(&node, "shop", "file") && !may_log_in(&node, "old", "file"));
-    assert!(!std::fs::read_to_string(&file).unwrap().contains(HASH), "the file keeps only the node's own users");
-
-    assert_eq!(client.run("ACL SETUSER shop off"), "OK");
-    assert!(!may_log_in(&node, "shop", "secret"));
-    assert_eq!(source_of(&node, "shop"), "ACL SETUSER");
+    assert_eq!(client.run("ACL SETUSER brief on >secret"), "OK");
     drop(node);
     let node = start();
-    assert!(may_log_in(&node, "shop", "secret"));
+    assert!(may_log_in(&node, "shop", "secret") && may_log_in(&node, "brief", "secret"));
     assert_eq!([source_of(&node, "shop"), source_of(&node, "old")], ["cluster"; 2]);
 
-    node.client().run_all("DOT.ACL SETUSER brief on >secret; ACL SETUSER brief +ping; ACL SAVE");
-    assert_eq!(node.client().run("DOT.ACL UNSET shop old brief"), "3");
-    node.client().run("ACL LOAD");
-    assert!(!may_log_in(&node, "brief", "secret"));
+    assert_eq!(node.client().run_all("DOT.ACL UNSET shop old; ACL LOAD"), "2; OK");
+    assert!(!may_log_in(&node, "brief", "secret"), "as in Redis, ACL LOAD undoes ACL SETUSER");
     assert!(may_log_in(&node, "shop", "file") && may_log_in(&node, "old", "file"));
     assert_eq!(source_of(&node, "shop"), file.to_str().unwrap());
+}
+
+#[test]
+fn changed_file_applies_to_users_that_commands_have_changed() {
+    for way in ["restart", "SIGHUP", "ACL LOAD"] {
+        let data = tempfile::tempdir().unwrap();
+        let file = data.path().join("users.acl");
+        std::fs::write(&file, "user shop on >leaked ~* +get +del\nuser old on >file\n").unwrap();
+        let start = || Process::serve(&data.path().join("a"), &["--aclfile", file.to_str().unwrap()]);
+        let mut node = start();
+        assert_eq!(node.client().run_all("DOT.ACL SETUSER shop -del; DOT.ACL SETUSER old +get"), "OK; OK");
+        std::fs::write(&file, "user shop on >secret ~* +get +del\n").unwrap();
+        match way {
+            "restart" => {
+                drop(node);
+                node = start();
+            }
+            "SIGHUP" => {
+                node.signal("HUP");
+                node.until_logged("reloaded the ACL file");
+            }
+            _ => assert_eq!(node.client().run(way), "OK"),
+        }
+        assert!(!may_log_in(&node, "shop", "leaked") && !may_log_in(&node, "old", "file"), "{way}");
+        assert!(logged_in(&node, "shop").run("DEL k").starts_with("NOPERM"), "{way}: only the password was new");
+    }
+}
+
+#[test]
+fn new_requirepass_applies_or_is_refused_and_an_old_one_undoes_no_command() {
+    let data = tempfile::tempdir().unwrap();
+    let start = |flags: &[&str]| Process::try_serve(&data.path().join("a"), flags);
+    let node = start(&["--requirepass", "secret"]).unwrap();
+    assert_eq!(logged_in(&node, "default").run("ACL SETUSER default resetpass >second"), "OK");
+    drop(node);
+    let node = start(&["--requirepass", "secret"]).unwrap();
+    assert!(may_log_in(&node, "default", "second") && !may_log_in(&node, "default", "secret"));
+    drop(node);
+    let node = start(&["--requirepass", "third"]).unwrap();
+    assert!(may_log_in(&node, "default", "third") && !may_log_in(&node, "default", "second"));
+    drop(node);
+    assert!(start(&[]).unwrap().client().run("PING").starts_with("NOAUTH"), "a missing flag opens nothing");
+
+    let file = data.path().join("users.acl");
+    std::fs::write(&file, "user default on >file ~* &* +@all\n").unwrap();
+    let why = start(&["--requirepass", "fourth", "--aclfile", file.to_str().unwrap()]).err().unwrap();
+    assert!(why.contains("gives the user default other passwords"), "{why}");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn concurrent_changes_at_different_nodes_all_hold_on_every_node_also_with_one_down() {
+    let mut cluster = Restartable::start(&[]);
+    for round in 0..20 {
+        if round == 10 {
+            cluster.nodes[2].kill();
+        }
+        let user = format!("shop{round}");
+        let mut clients = [0, 1, 0].map(|at| cluster.nodes[at].client());
+        assert_eq!(clients[0].run(&format!("ACL SETUSER {user} on ~*")), "OK");
+        let changes = [
+            format!("ACL SETUSER {user} >secret; DOT.BUCKET SET {user} EVICTABLE"),
+            format!("DOT.ACL SETUSER {user} +get; DOT.BUCKET SET {user} R 1"),
+            format!("MULTI; ACL SETUSER {user} +set; EXEC"),
+        ];
+        std::thread::scope(|scope| {
+            for (client, change) in clients.iter_mut().zip(&changes) {
+                scope.spawn(move || assert!(client.run_all(change).ends_with("OK")));
+            }
+        });
+        for node in &cluster.nodes[..2] {
+            assert_eq!(logged_in(node, &user).run_all("SET k v; GET k"), "OK; v");
+            let bucket = node.client().run(&format!("DOT.BUCKET GET {user}"));
+            assert!(bucket.contains("R\n1\nEVICTABLE"), "{bucket}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn login_with_a_replaced_password_at_a_node_that_was_cut_off_ends_and_an_earlier_one_lasts() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, _b, c] = three_nodes(data.path());
+    let mut admin = a.client();
+    assert_eq!(admin.run("ACL SETUSER app on >secret +ping"), "OK");
+    let mut earlier = logged_in(&c, "app");
+    assert_eq!(admin.run_all("DOT.FAULT CUT c; ACL SETUSER app resetpass >new"), "OK; OK");
+    let mut later = logged_in(&c, "app");
+    assert_eq!(admin.run("DOT.FAULT HEAL"), "OK");
+    assert!(later.is_closed());
+    assert_eq!(earlier.run("PING"), "PONG");
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn thawed_node_accepts_no_replaced_password() {
+    let cluster = Restartable::start(&[]);
+    let [a, _, c] = &cluster.nodes;
+    assert_eq!(a.client().run("ACL SETUSER app on >secret +ping"), "OK");
+    let mut client = c.client();
+    c.signal("STOP");
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+    assert_eq!(a.client().run("ACL SETUSER app resetpass >new"), "OK");
+    client.send(b"AUTH app secret\r\n");
+    c.signal("CONT");
+    assert!(client.receive_text().starts_with("WRONGPASS"));
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn names_of_removed_users_do_not_run_out_and_a_removed_user_of_the_file_stays_removed() {
+    let data = tempfile::tempdir().unwrap();
+    let file = data.path().join("users.acl");
+    std::fs::write(&file, "user old on >secret\n").unwrap();
+    let node = in_memory(&["--aclfile", file.to_str().unwrap()]);
+    let mut client = node.client();
+    assert_eq!(client.run("ACL DELUSER old"), "1");
+    for lease in 0..1_100 {
+        assert_eq!(client.run_all(&format!("ACL SETUSER lease{lease} on >secret; ACL DELUSER lease{lease}")), "OK; 1");
+    }
+    assert_eq!(client.run("ACL USERS"), "default");
 }
 
 #[test]
@@ -69,8 +184,9 @@ fn user_without_the_commands_for_one_node_cannot_change_the_cluster() {
 
 #[test]
 fn cluster_cannot_open_a_node_that_has_a_password() {
-    let open = in_memory(&[]);
-    let protected = in_memory(&["--join", &open.peer_address(), "--requirepass", "secret"]);
+    let open = in_memory(&["--cluster-secret", "shared"]);
+    let protected =
+        in_memory(&["--join", &open.peer_address(), "--cluster-secret", "shared", "--requirepass", "secret"]);
     let mut admin = logged_in(&protected, "default");
     assert!(admin.run("DOT.ACL SETUSER default nopass").contains("cannot undo that"));
     open.client()

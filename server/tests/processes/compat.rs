@@ -76,7 +76,7 @@ enum Release {
     V0_2,
     V0_3,
     V0_4,
-    V0_5,
+    V0_6,
 }
 
 impl Release {
@@ -86,7 +86,7 @@ impl Release {
             Self::V0_2 => "9bbccc8",
             Self::V0_3 => "f53710d",
             Self::V0_4 => "e7cbd601",
-            Self::V0_5 => "e7b97625",
+            Self::V0_6 => "24a699dd",
         }
     }
 
@@ -129,6 +129,18 @@ fn cluster(binary: &Path, data: &Path) -> [Process; 3] {
     let [b, c] = ["b", "c"].map(|name| serve(binary, &data.join(name), &["--name", name, "--join", &a.peer_address()]));
     until_synced(&[&a, &b, &c]);
     [a, b, c]
+}
+
+/// Opens the directories of [`cluster`] at new addresses.
+fn reopened_cluster(data: &Path) -> [Process; 3] {
+    let first = crate::support::three_free_ports();
+    let seeds = [0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at + 10_000)).join(",");
+    let nodes = [("a", 0), ("b", 1), ("c", 2)].map(|(name, at)| {
+        let listen = format!("127.0.0.1:{}", first + at);
+        serve(current(), &data.join(name), &["--name", name, "--listen", &listen, "--join", &seeds])
+    });
+    until_synced(&nodes.each_ref());
+    nodes
 }
 
 fn stop(node: &mut Process) {
@@ -215,7 +227,7 @@ fn check_engines(data: &Path) {
 
 fn check_all(data: &Path) {
     check_engines(data);
-    let nodes = cluster(current(), data);
+    let nodes = reopened_cluster(data);
     check(&mut nodes[0].client());
     for mut client in nodes.each_ref().map(Process::client) {
         assert_eq!(sibling_values(&client.run("DOT.GET split FIELD field")), ["right", "left"]);

@@ -191,6 +191,7 @@ fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
             assert_eq!(quarantined(data.path()).len(), 1);
             assert!(incarnation(&node) > before);
             let mut client = node.client();
+            assert_eq!(client.run("DOT.LOSS ACK"), "1");
             let left = (0..120).filter(|n| client.run(&format!("GET key{n}")) == format!("value-{n}-")).count();
             println!("{engine}, round {round}: {left} of 120 left\n{log}");
             assert!(left >= 60, "{engine}, round {round}: {left} left: {log}");
@@ -248,7 +249,7 @@ fn single_node_keeps_its_keys_when_the_actor_table_is_lost() {
 fn damaged_sole_replica_is_salvaged_instead_of_discarded() {
     let folder = tempfile::tempdir().unwrap();
     let [one, other] = ["one", "other"].map(|name| folder.path().join(name));
-    let first = Process::serve(&one, &["--name", "one", "--replicas", "1"]);
+    let first = Process::serve(&one, &["--name", "one", "--replicas", "1", "--spread-keys"]);
     let mut second = Process::serve(&other, &["--name", "other", "--replicas", "1", "--join", &first.peer_address()]);
     for node in [&first, &second] {
         node.client().until("INFO", |info| {
@@ -271,7 +272,11 @@ fn damaged_sole_replica_is_salvaged_instead_of_discarded() {
     damage(&file, &[&format!("value-{hit}-")]);
     let second = Process::serve(&other, &["--name", "other"]);
     assert!(second.log().contains("records could be read and are kept"), "{}", second.log());
+    for node in [&first, &second] {
+        node.client().until(&format!("GET key{hit}"), |reply| reply.starts_with("DATALOSS"));
+    }
     let mut client = second.client();
+    client.run("DOT.LOSS ACK");
     let lost: Vec<u32> = (0..200)
         .filter(|n| client.until(&format!("GET key{n}"), |reply| !reply.starts_with("NOQUORUM")) == "(nil)")
         .collect();

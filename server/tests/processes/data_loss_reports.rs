@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::damage::{damage, records_file};
 use crate::dashboard::metric;
+use crate::slot_moves::cut_off;
 use crate::support::{Process, dotted, error_of, stdout_of, three_free_ports, three_nodes, until_synced};
 
 const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
@@ -26,15 +27,19 @@ fn a_loss_is_reported_across_restarts_until_it_is_acknowledged() {
     kill_and_damage(&mut node, data.path(), "value-b");
     for _ in 0..2 {
         let node = Process::serve(data.path(), &HTTP);
-        assert!(node.client().run("DOT.STATUS").contains("bad: this node has lost data"));
+        assert!(node.client().run("DOT.STATUS").contains("bad: data was lost"));
         assert!(error_of(&dotted(&["status", "--node", &node.address])).contains("has lost data"));
         let doctor = dotted(&["doctor", "--node", &node.address]);
         assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("--acknowledge-loss"));
         assert_eq!(metric(&node, "dotted_unacknowledged_losses"), 1.0);
-        stdout_of(&dotted(&["status", "--ready", "--node", &node.address]));
+        error_of(&dotted(&["status", "--ready", "--node", &node.address]));
+        for command in ["GET a", "SET b new", "DBSIZE", "EVAL return(redis.call('get','b')) 0"] {
+            assert!(node.client().run(command).starts_with("DATALOSS"), "{command}");
+        }
     }
     let node = Process::serve(data.path(), &HTTP);
     assert!(stdout_of(&dotted(&["status", "--acknowledge-loss", "--node", &node.address])).contains("acknowledged: "));
+    assert_eq!(node.client().run("GET a"), "value-a");
     drop(node);
     let node = Process::serve(data.path(), &HTTP);
     stdout_of(&dotted(&["status", "--node", &node.address]));
@@ -77,4 +82,30 @@ fn the_replacement_of_a_node_that_had_the_only_copy_reports_the_loss() {
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     let c = join("c");
     c.client().until("DOT.LOSS LIST", |losses| losses.contains("the replaced node b"));
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn removal_of_a_member_is_a_loss_if_it_was_cut_off_and_none_if_it_had_exited() {
+    for was_cut_off in [true, false] {
+        let data = tempfile::tempdir().unwrap();
+        let [a, b, mut c] = three_nodes(data.path());
+        if was_cut_off {
+            cut_off(&c, "c", &a);
+            assert_eq!(c.client().run("SET order:1 paid"), "OK");
+        }
+        c.kill();
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        a.client().run("DOT.FAULT HEAL");
+        let d = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &a.peer_address()]);
+        a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
+        stdout_of(&dotted(&["replace", "c", "d", "--yes", "--node", &a.address]));
+        if was_cut_off {
+            d.client().until("DOT.LOSS LIST", |losses| losses.contains("c was replaced or removed"));
+            assert!(error_of(&dotted(&["status", "--node", &b.address])).contains("lost"));
+            assert_eq!(b.client().run("DOT.LOSS ACK"), "1");
+        }
+        until_synced(&[&a, &b, &d]);
+        assert_eq!(losses(&d), "");
+    }
 }

@@ -1,4 +1,4 @@
-//! A new cluster keeps all keys in one slot until it has more nodes than replicas.
+//! A new cluster keeps all keys in one slot until an operator spreads them.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -42,28 +42,30 @@ fn keys_of_the_first_node_are_gathered_before_the_second_serves_and_no_command_m
     assert_eq!(client.call(&["EVAL", MOVE_TO_TOTAL, "1", "user:1", "all"]), "1");
     assert_eq!(client.transaction(&[vec!["GET", "user:1"], vec!["SET", "cart:1", "x"]]), "2\nOK");
     assert_eq!(rules_version(&a), "1");
+    let doctor = dotted(&["doctor", "--node", &a.address]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("all keys are in one slot, as in one Redis"));
 }
 
 #[test]
-fn keys_stay_spread_with_the_flag_without_auto_slots_or_if_they_are_too_large() {
-    let cases: [(&[&str], &str); 3] = [
-        (&["--spread-keys"], "spread"),
-        (&["--auto-slots", "0"], "spread"),
-        (&["--auto-slot-max-bytes", "100"], "unset"),
+fn keys_stay_spread_only_with_the_flag_or_without_auto_slots() {
+    let cases: [(&[&str], [&str; 2]); 3] = [
+        (&["--spread-keys"], ["0", "spread"]),
+        (&["--auto-slots", "0"], ["0", "spread"]),
+        (&["--auto-slot-max-bytes", "100"], ["1", "default"]),
     ];
-    for (flags, policy) in cases {
+    for (flags, expected) in cases {
         let data = tempfile::tempdir().unwrap();
         let a = Process::serve(&data.path().join("a"), flags);
         set_keys(&mut a.client(), "user:", 200);
         a.client().until("INFO", |info| !info.contains("used_memory_dataset:0\r"));
         let b = join(data.path(), "b", &a, &[]);
-        assert_eq!([b.client().info("one_slot"), b.client().info("slot_policy")], ["0", policy], "{flags:?}");
+        assert_eq!([b.client().info("one_slot"), b.client().info("slot_policy")], expected, "{flags:?}");
     }
 }
 
 #[test]
 #[ignore = "long: starts four nodes"]
-fn growth_spreads_the_keys_except_those_that_were_used_together_before_a_restart() {
+fn growth_moves_no_key_and_a_spread_moves_all_except_those_that_were_used_together_before_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let [a, mut b, c] = three_nodes(data.path());
     let mut client = a.client();
@@ -75,12 +77,13 @@ fn growth_spreads_the_keys_except_those_that_were_used_together_before_a_restart
         assert_eq!(client.run("WATCH seat:1"), "OK");
         assert_eq!(client.transaction(&[vec!["SET", "ticket:1", "x"]]), "OK");
         assert_eq!(client.run_all("RPUSH todo job; LMOVE todo done LEFT LEFT"), "1; job");
+        assert_eq!(client.transaction(&[vec!["GET", "saldo:1"], vec!["GET", "saldo:2"]]), "(nil)\n(nil)");
         // These need no common slot.
-        assert_eq!(client.transaction(&[vec!["GET", "plain:1"], vec!["GET", "plain:2"]]), "1\n2");
+        assert_eq!(client.run("MGET plain:1 plain:2"), "1\n2");
         assert_eq!(client.transaction(&[vec!["SET", "{tag}a", "1"], vec!["SET", "{tag}b", "1"]]), "OK\nOK");
     };
     work(&mut b.client());
-    let together = "PREFIX done seat: ticket: todo total: visits:";
+    let together = "PREFIX done saldo: seat: ticket: todo total: visits:";
     b.client().until("DOT.SLOTS STATUS", |status| status.contains("total:") && status.contains("done"));
     let address = b.address.clone();
     b.terminate();
@@ -93,10 +96,20 @@ fn growth_spreads_the_keys_except_those_that_were_used_together_before_a_restart
     let d = join(data.path(), "d", &a, &[]);
     b.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 4);
     let plan = tool(&b, "join d --yes");
-    assert!(plan.contains("keys spread from one slot over all, in about") && plan.contains(together), "{plan}");
-    while d.client().info("one_slot") == "1" || d.client().info("slot_move_in_progress") == "1" {
-        work(&mut client);
+    assert!(plan.contains("DOT.SLOTS SPREAD") && plan.contains(together), "{plan}");
+    d.until_logged("DOT.SLOTS SPREAD");
+    for tool in ["status", "doctor"] {
+        let shown = String::from_utf8_lossy(&dotted(&[tool, "--node", &a.address]).stdout).into_owned();
+        assert!(shown.contains("d has no keys yet") && shown.contains("DOT.SLOTS SPREAD"), "{shown}");
     }
+    assert_eq!([rules_version(&d), d.client().info("used_memory_dataset")], ["1", "0"]);
+    std::thread::scope(|scope| {
+        let spread = scope.spawn(|| d.client().run("DOT.SLOTS SPREAD"));
+        while !spread.is_finished() {
+            work(&mut client);
+        }
+        assert_eq!(spread.join().unwrap(), "OK");
+    });
     until_spread(&a);
     assert_eq!(d.client().info("gathered"), together);
     work(&mut d.client());
@@ -108,7 +121,7 @@ fn growth_spreads_the_keys_except_those_that_were_used_together_before_a_restart
 
 #[test]
 #[ignore = "long: starts five nodes"]
-fn five_nodes_that_start_at_once_lose_no_write_and_end_with_spread_keys() {
+fn five_nodes_that_start_at_once_lose_no_write_and_keep_one_slot() {
     let data = tempfile::tempdir().unwrap();
     let a = Process::serve(&data.path().join("a"), &["--name", "a"]);
     let is_over = AtomicBool::new(false);
@@ -127,11 +140,10 @@ fn five_nodes_that_start_at_once_lose_no_write_and_end_with_spread_keys() {
         let others = ["b", "c", "d", "e"].map(|name| scope.spawn(move || join(data, name, a, &[])));
         let others = others.map(|node| node.join().unwrap());
         a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("filling\n0\ngiving-away\n0").count() == 5);
-        until_spread(a);
         is_over.store(true, Relaxed);
         (writer.join().unwrap(), others)
     });
-    until_spread(&others[3]);
+    assert_eq!([rules_version(&others[3]), others[3].client().info("one_slot")], ["1", "1"]);
     others[3].client().until("DBSIZE", |size| size == (count + 1).to_string());
     assert_eq!(others[3].client().run("GET count"), count.to_string());
 }
@@ -251,7 +263,7 @@ fn operator_spreads_for_good_and_returns_to_the_default() {
     let mut client = a.client();
     assert_eq!(client.call(&["EVAL", MOVE_TO_TOTAL, "1", "visits:1", "all"]), "1");
     client.until("DOT.SLOTS STATUS", |status| status.contains("total:"));
-    assert!(tool(&a, "status").contains("these stay together even then: PREFIX total:"));
+    assert!(tool(&a, "status").contains("these stay together after DOT.SLOTS SPREAD: PREFIX total:"));
     assert_eq!(client.run("DOT.SLOTS SPREAD PREFIX total:"), "OK");
     assert!(!client.run("DOT.SLOTS STATUS").contains("total:\n"));
     assert_eq!(client.info("one_slot"), "1");
@@ -275,20 +287,6 @@ fn operator_spreads_for_good_and_returns_to_the_default() {
         [client.info("slot_policy"), client.info("gathered"), client.run("GET total:all")],
         ["default", "ALL", "1"]
     );
-}
-
-#[test]
-fn doctor_names_the_way_to_the_default_for_a_cluster_that_has_not_chosen() {
-    let data = tempfile::tempdir().unwrap();
-    let a = Process::serve(&data.path().join("a"), &["--auto-slot-max-bytes", "0"]);
-    set_keys(&mut a.client(), "user:", 10);
-    a.client().until("INFO", |info| !info.contains("used_memory_dataset:0\r"));
-    let _b = join(data.path(), "b", &a, &[]);
-    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
-    let doctor = || String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).into_owned();
-    assert!(doctor().contains("DOT.SLOTS DEFAULT gives them the order and atomicity of one Redis"));
-    assert_eq!(a.client().run("DOT.SLOTS DEFAULT"), "OK");
-    assert!(doctor().contains("all keys are in one slot, as in one Redis"));
 }
 
 #[test]

@@ -324,6 +324,9 @@ fn the_npm_package_works_in_node() {
     let keys = data.path().join("keys");
     std::fs::write(&keys, &secret).unwrap();
     let guarded = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
+    for node in [&node, &guarded] {
+        assert_eq!(node.client().run("ACL SETUSER backend on >secret ~* +@all"), "OK");
+    }
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
     stdout_of(
         &in_package("node")

@@ -76,7 +76,7 @@ fn member_with_a_new_address_rejoins_all_through_a_seed_that_has_moved() {
     let mut cluster = production();
     cluster.stop(1);
     cluster.stop(2);
-    let b = Process::serve(&cluster.data_of(1), &[]);
+    let b = Process::serve(&cluster.data_of(1), &["--join", &cluster.nodes[0].peer_address()]);
     let c = Process::serve(&cluster.data_of(2), &["--join", &b.peer_address()]);
     until_synced(&[&cluster.nodes[0], &b, &c]);
 }
@@ -105,5 +105,22 @@ fn forked_copies_form_a_cluster_of_their_own() {
     until_synced(&forks.each_ref());
     assert_eq!(forks[2].client().run_pipeline(&["DOT.WITH R 3 GET k", "FLUSHALL", "DBSIZE"]), ["v", "OK", "0"]);
     assert_eq!(cluster.nodes[0].client().info("peers_refused"), "0");
+    assert_unharmed(cluster, &[2]);
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn copy_joins_neither_without_seeds_nor_after_it_has_run_alone() {
+    let (mut cluster, data) = (production(), tempfile::tempdir().unwrap());
+    let copy = copy_of(&mut cluster, 2, data.path());
+    for _ in 0..2 {
+        assert!(Process::try_serve(&copy, &[]).err().unwrap().contains("has no seeds"));
+    }
+    let mut drill = Process::serve(&copy, &["--alone"]);
+    assert_eq!(drill.client().run("FLUSHALL"), "OK");
+    drill.terminate();
+    drill.wait();
+    let why = Process::try_serve(&copy, &["--join", &cluster.nodes[0].peer_address()]).err().unwrap();
+    assert!(why.contains("--bring-keys"), "{why}");
     assert_unharmed(cluster, &[2]);
 }

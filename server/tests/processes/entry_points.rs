@@ -111,7 +111,8 @@ fn every_route_makes_its_check() {
             "none" => [200; 3],
             "password" => [403, 401, 200],
             "permission" => [403, 401, 403],
-            "token" => [426; 3],
+            // Without a password, this port must not be the one that a proxy opens to devices.
+            "token" => [403, 426, 426],
             other => panic!("no test for the check {other}"),
         };
         admin.run("ACL SETUSER default nopass");

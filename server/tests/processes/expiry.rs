@@ -77,3 +77,13 @@ fn expired_hash_field_is_removed_everywhere_but_a_concurrent_write_survives() {
         assert_eq!(client.run("HTTL h FIELDS 2 f g"), "-1\n-2");
     }
 }
+
+#[test]
+#[ignore = "long: starts three nodes"]
+fn hyperloglog_leaves_nothing_behind_in_a_cluster_when_it_expires() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = crate::support::three_nodes(data.path());
+    assert_eq!(nodes[0].client().run_all("PFADD p x; PFADD p y; PEXPIRE p 100"), "1; 1; 1");
+    nodes[1].client().until("EXISTS p", |count| count == "0");
+    nodes[1].client().until("INFO", |info| info.contains("used_memory_dataset:0\r"));
+}

@@ -95,7 +95,7 @@ fn nodes_still_waiting_to_join_do_not_form_a_cluster_of_their_own() {
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn nodes_that_swap_addresses_at_a_restart_stay_one_cluster() {
-    for (places, joins_again) in [([1, 0].as_slice(), false), (&[1, 2, 0], true)] {
+    for places in [[1, 0].as_slice(), &[1, 2, 0]] {
         let (data, port) = (tempfile::tempdir().unwrap(), crate::support::three_free_ports());
         let start = |node: usize, at: usize, joins: bool| {
             let (name, listen) = (node.to_string(), format!("127.0.0.1:{}", usize::from(port) + at));
@@ -110,7 +110,7 @@ fn nodes_that_swap_addresses_at_a_restart_stay_one_cluster() {
             node.terminate();
             node.wait();
         }
-        let nodes: Vec<_> = places.iter().enumerate().map(|(node, at)| start(node, *at, joins_again)).collect();
+        let nodes: Vec<_> = places.iter().enumerate().map(|(node, at)| start(node, *at, true)).collect();
         for node in &nodes {
             node.client().until("INFO", |info| has_alive(info, places.len()));
         }
@@ -184,7 +184,7 @@ fn paused_node_exits_on_resuming_if_its_clone_has_joined() {
     a.client().until("INFO", |info| has_alive(info, 2));
     b.signal("STOP");
     a.client().until("INFO", |info| has_alive(info, 1));
-    let copied = Process::serve(dirs[2].path(), &["--name", "b"]);
+    let copied = join(dirs[2].path(), &a, "b");
     a.client().until("INFO", |info| has_alive(info, 2));
     b.signal("CONT");
     assert!(!b.wait().success(), "it goes on beside its copy");
@@ -402,4 +402,20 @@ fn bootstrap_with_large_values_breaks_no_peer_connection() {
         assert_eq!(client.info("peer_frames_broken"), "0");
     }
     assert_eq!(at_b.run("DBSIZE"), "40");
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn node_that_joins_during_a_cut_finishes_soon_after_the_heal() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, _b, c] = crate::support::three_nodes(data.path());
+    assert_eq!(a.client().run("SET k v"), "OK");
+    crate::slot_moves::cut_off(&c, "c", &a);
+    let d = join(&data.path().join("d"), &c, "d");
+    d.until_logged("clients wait");
+    c.client().run("DOT.FAULT HEAL");
+    a.client().run("DOT.FAULT HEAL");
+    d.until_logged("a is reachable");
+    assert!(!d.log().contains("lost the link"), "it has waited for its seed to hang up");
+    assert_eq!(d.client().run("GET k"), "v");
 }

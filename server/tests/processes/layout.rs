@@ -101,7 +101,7 @@ fn per_node(plan: &str, name: &str) -> Vec<Option<u64>> {
 #[ignore = "long: needs an optimized server"]
 fn layout_plan_reports_the_bytes_to_move() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
-    let one = Process::serve(dirs[0].path(), &["--name", "n0", "--replicas", "1"]);
+    let one = Process::serve(dirs[0].path(), &["--name", "n0", "--replicas", "1", "--spread-keys"]);
     let mut two = Process::serve(dirs[1].path(), &["--name", "n1", "--join", &one.peer_address()]);
     for node in [&one, &two] {
         // Partitions move by hashing until the first layout, which gives each node exactly half.

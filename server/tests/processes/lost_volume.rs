@@ -58,6 +58,8 @@ fn flag_replaces_a_dead_namesake_but_not_one_that_is_frozen_or_cut_off() {
         c.signal(signal);
     }
     new.until_logged("this empty node replaces c~");
+    // It was cut off, so it may have taken writes.
+    a.client().until("DOT.LOSS ACK", |count| count == "1");
     assert_whole([&a, &b, &new]);
 }
 

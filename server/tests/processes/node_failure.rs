@@ -154,7 +154,7 @@ fn stand_in_without_an_owner_answers_noquorum_instead_of_treating_keys_as_absent
     let serve = |name, more: &[&str]| {
         Process::serve(&data.path().join(name), &[&["--name", name, "--replicas", "1"], more].concat())
     };
-    let one = serve("one", &[]);
+    let one = serve("one", &["--spread-keys"]);
     let mut other = serve("other", &["--join", &one.peer_address()]);
     let mut client = one.client();
     // A former owner has what it has not given away yet.

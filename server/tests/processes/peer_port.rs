@@ -66,14 +66,14 @@ fn handshake_with_salt(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64
 fn refusal_reason(node: &Process, hello: &Hello) -> String {
     match handshake(node, hello).1 {
         Reply::Refused(why) | Reply::InUse(why) => why,
-        Reply::Welcome(_) => panic!("it was let in"),
+        other => panic!("it was answered with {other:?}"),
     }
 }
 
 fn cluster_of(node: &Process) -> ClusterId {
     match handshake(node, &hello(ClusterId(None))).1 {
         Reply::Welcome(welcome) => welcome.cluster,
-        Reply::Refused(why) | Reply::InUse(why) => panic!("{why}"),
+        other => panic!("{other:?}"),
     }
 }
 

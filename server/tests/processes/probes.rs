@@ -1,6 +1,6 @@
 //! The liveness and readiness probes, and `--version`.
 
-use crate::support::{Client, Process, dotted, error_of, in_memory, stdout_of, three_nodes};
+use crate::support::{Client, Process, Restartable, dotted, error_of, in_memory, stdout_of, three_nodes};
 
 fn probe(node: &Process, kind: &str) -> std::process::Output {
     dotted(&["status", kind, "--node", &node.address])
@@ -42,4 +42,18 @@ fn version_and_info_name_the_commit_given_to_the_build() {
     let commit = in_memory(&[]).client().info("dotted_commit");
     assert_eq!(stdout_of(&dotted(&["--version"])).trim(), format!("dotted {} ({commit})", env!("CARGO_PKG_VERSION")));
     assert_eq!(commit, env!("BUILD_COMMIT"));
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn node_that_is_not_ready_does_not_name_itself_master() {
+    let mut cluster = Restartable::start(&[]);
+    let master = |node: &Process| node.client().run("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace('\n', ":");
+    assert_eq!(master(&cluster.nodes[2]), cluster.nodes[2].address);
+    (0..3).for_each(|at| cluster.stop(at));
+    cluster.resume(2);
+    let node = &cluster.nodes[2];
+    assert!(!probe(node, "--ready").status.success());
+    assert_ne!(master(node), node.address);
+    assert!(node.client().run("SENTINEL MASTERS").contains("s_down"));
 }

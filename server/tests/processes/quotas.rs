@@ -9,7 +9,7 @@ use client::{Client, Document, Options, ProblemKind, Status};
 use tokio_tungstenite::tungstenite::{Message, WebSocket};
 
 use crate::device_sync::{HTTP, TIMEOUT, close_reason, connect, until, url};
-use crate::support::{Http, Process, chained_nodes};
+use crate::support::{Http, Process, basic, chained_nodes};
 use crate::sync_tokens::{SECRET, serve_with_keys, token};
 
 fn token_of(data: &Path, user: &str) -> String {
@@ -53,9 +53,7 @@ fn assert_others_are_served(data: &Path, node: &Process) {
 }
 
 pub(crate) fn metric(node: &Process, name: &str) -> u64 {
-    let response = Http::of(node).get("/metrics");
-    response
-        .text()
+    crate::dashboard::scrape(node)
         .lines()
         .find_map(|line| line.strip_prefix(&format!("dotted_{name} ")))
         .map_or(0, |it| it.parse().unwrap())
@@ -75,7 +73,8 @@ fn subject_gets_a_quarter_of_the_connections_and_its_name_stays_text() {
     assert!(close_reason(all.pop().unwrap()).contains("sync-user-connections"));
     assert_others_are_served(data.path(), &node);
     assert_eq!(metric(&node, r#"user_connections{user="a\"}\n"}"#), 9);
-    assert_eq!(Http::of(&node).get("/status").json()["heaviest_users"][1]["user"], name);
+    let status = Http::of(&node).call("GET", "/status", &[("Authorization", &basic("prometheus"))], b"");
+    assert_eq!(status.json()["heaviest_users"][1]["user"], name);
     drop(all);
     until(|| close_reason(sockets(data.path(), &node, name, 1).remove(0)).is_empty());
 }

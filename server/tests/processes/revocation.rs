@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 
 use crate::device_sync::{HTTP, until};
-use crate::support::{Http, basic, in_memory, logged_in, request, three_spread_nodes};
+use crate::support::{Http, Process, basic, free_address, in_memory, logged_in, request, three_spread_nodes};
 
 const GRANT: &str = "ACL SETUSER app reset on >secret ~* &* +@all";
 
@@ -106,4 +106,26 @@ fn command_moves_only_keys_that_its_user_may_write() {
     }
     admin.run("DEL billing:{app:2}");
     assert_eq!(logged_in(&nodes[0], "app").run("EVAL return(1) 2 app:1 app:2"), "1");
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn starting_node_admits_no_http_request_of_a_user_that_was_removed_in_its_absence() {
+    let (data, http, listen) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+    let a = Process::serve(&data.path().join("a"), &[]);
+    let seed = a.peer_address();
+    let start = || Process::serve(&data.path().join("b"), &["--join", &seed, "--listen", &listen, "--http", &http]);
+    let mut b = start();
+    assert_eq!(a.client().run(GRANT), "OK");
+    b.terminate();
+    b.wait();
+    assert_eq!(a.client().run("ACL DELUSER app"), "1");
+    std::thread::scope(|scope| {
+        let starting = scope.spawn(start);
+        while std::net::TcpStream::connect(&http).is_err() {
+            assert!(!starting.is_finished() || std::net::TcpStream::connect(&http).is_ok());
+        }
+        let response = Http(http.clone()).call("PUT", "/kv/k", &[("Authorization", &basic("app"))], b"v");
+        assert_eq!(response.status, 401);
+    });
 }

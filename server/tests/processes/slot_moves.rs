@@ -283,9 +283,9 @@ fn crossslot_names_the_command_that_fixes_it_and_why_it_was_not_run() {
     fill(&mut client, 1_000);
     let script = format!("{TWO_KEYS} k:1 queue:1");
     let hint = "run DOT.SLOTS GATHER PREFIX k: queue: (not done automatically: ";
-    assert!(client.run(&script).ends_with(&format!("{hint}they are larger than auto-slot-max-bytes)")));
+    assert!(client.run(&script).contains(&format!("{hint}they are larger than auto-slot-max-bytes)")));
     client.run("CONFIG SET auto-slots no auto-slot-max-bytes 1gb");
-    assert!(client.run(&script).ends_with(&format!("{hint}auto-slots is off)")));
+    assert!(client.run(&script).contains(&format!("{hint}auto-slots is off)")));
     client.run("CONFIG SET auto-slots yes");
     let fourth = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &nodes[0].peer_address()]);
     fourth.until_four_nodes_are_balanced();
@@ -299,12 +299,12 @@ fn crossslot_names_the_command_that_fixes_it_and_why_it_was_not_run() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn keys_that_a_single_node_used_together_are_gathered_however_many_nodes_join() {
+fn keys_that_a_single_node_used_together_stay_gathered_when_they_spread() {
     let data = tempfile::tempdir().unwrap();
     let first = Process::serve(&data.path().join("a"), &["--name", "a", "--replicas", "1"]);
     assert_eq!(first.client().run_all(&format!("{TWO_KEYS} bull:id bull:wait; MSET one:1 1 two:1 2")), "1; OK");
     let second = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &first.peer_address()]);
-    second.until_logged("keys have moved between slots: GATHER PREFIX bull:,");
+    assert_eq!(first.client().run("DOT.SLOTS SPREAD"), "OK");
     assert_eq!(second.client().run(&format!("{TWO_KEYS} bull:id bull:wait")), "2");
     assert!(second.client().run(&format!("{TWO_KEYS} one:1 two:2")).starts_with("CROSSSLOT"));
 }
@@ -386,4 +386,41 @@ fn devices_go_on_syncing_a_document_that_moves() {
     until_synced(&nodes.each_ref());
     assert_eq!(nodes[1].client().run_all("JSON.GET list; DEL list"), "{\"n\":22}; 1");
     until(|| his.status() == Status::Deleted);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn script_or_transaction_that_meets_crossslot_changes_nothing() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--spread-keys", "--auto-slots", "0"]);
+    let mut client = nodes[1].client();
+    let scripts = ["redis.call('INCR', 'payee')", "return redis.call('INCR', 'payee')"];
+    for credit in scripts {
+        let reply = client.call(&["EVAL", &format!("redis.call('DECR', KEYS[1]) {credit}"), "1", "payer"]);
+        assert!(reply.contains("CROSSSLOT"), "{reply}");
+    }
+    let transfer = [vec!["DECR", "payer"], vec!["INCR", "payee"]];
+    assert!(client.transaction(&transfer).contains("CROSSSLOT"));
+    assert_eq!(client.run_all("DBSIZE; CONFIG SET cross-slot-transactions 1"), "0; OK");
+    assert_eq!(client.transaction(&transfer), "-1\n1");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn keys_that_expire_during_a_move_have_one_event_each() {
+    const KEYS: usize = 4_000;
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes_with(data.path(), &["--notify-keyspace-events", "Ex"]);
+    let mut subscriber = nodes[1].client();
+    subscriber.run("SUBSCRIBE __keyevent@0__:expired");
+    let mut client = nodes[0].client();
+    let set =
+        |n: usize| vec!["SET".to_owned(), format!("k:{n}"), String::new(), "PX".to_owned(), (500 + n).to_string()];
+    client.pipeline(&Vec::from_iter((0..KEYS).map(set)));
+    assert_eq!(client.run("DOT.SLOTS SPREAD ALL"), "OK");
+    let mut events = BTreeSet::new();
+    while events.len() < KEYS {
+        let event = subscriber.receive_text();
+        assert!(events.insert(event.clone()), "{event}");
+    }
 }

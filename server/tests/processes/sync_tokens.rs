@@ -13,7 +13,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::device_sync::{HTTP, TIMEOUT, close_reason, connect, open, until, until_failed, url};
-use crate::support::{Process, dotted, error_of, in_memory, stdout_of};
+use crate::support::{Http, Process, basic, dotted, error_of, in_memory, stdout_of};
 use crate::test_ca::Authority;
 
 pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -289,4 +289,20 @@ fn fetched_keys_outlast_a_restart_during_an_outage_and_doctor_reports_it() {
     });
     drop(node);
     assert_ne!(refusal_of(&serve(&format!("{address}?another")), &issuer.sign(json!({}))), "");
+}
+
+/// A proxy that adds no header looks like a client on this machine.
+#[test]
+fn port_that_serves_tokens_admits_no_other_request_without_a_password() {
+    let data = tempfile::tempdir().unwrap();
+    let node = serve_with_keys(data.path(), SECRET, &[]);
+    let mut client = node.client();
+    assert_eq!(client.run_all("SET k private; ACL SETUSER app on >secret ~* +@all"), "OK; OK");
+    let http = Http::of(&node);
+    for path in ["/kv/k", "/kv", "/status", "/merges"] {
+        assert_eq!(http.get(path).status, 403, "{path}");
+    }
+    assert_eq!(http.post("/command", &json!(["GET", "k"])).status, 403);
+    assert_eq!(http.get("/ready").status, 200);
+    assert_eq!(http.call("GET", "/kv/k", &[("Authorization", &basic("app"))], b"").status, 200);
 }

@@ -241,7 +241,7 @@ fn writes_at_other_nodes_and_netsplit_merges_invalidate_tracked_keys() {
 #[ignore = "long: needs an optimized server"]
 fn key_read_at_a_non_owner_is_invalidated_at_once() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, c] = three_nodes(data.path());
+    let [a, b, c] = crate::support::three_spread_nodes(data.path());
     let (mut early, mut follows) = (Reader::tracking(&a, ""), Reader::tracking(&a, "BCAST"));
     let d = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &a.peer_address()]);
     [&a, &b, &c, &d].into_iter().for_each(Process::until_four_nodes_are_balanced);

@@ -29,7 +29,7 @@ fn zones_in_receipt(reply: &str) -> String {
 fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
     let data = tempfile::tempdir().unwrap();
     let [e1, e2, e3, mut w1, mut w2] =
-        cluster(data.path(), ["e1", "e2", "e3", "w1", "w2"], &["--replicas-per-zone", "2"]);
+        cluster(data.path(), ["e1", "e2", "e3", "w1", "w2"], &["--replicas-per-zone", "2", "--spread-keys"]);
     let (mut east, mut west) = ([&e1, &e2, &e3].map(Process::client), w2.client());
     for key in 0..50 {
         let explained = west.run(&format!("DOT.EXPLAIN k{key}"));

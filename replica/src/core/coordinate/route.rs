@@ -61,7 +61,7 @@ impl Coordinator<'_> {
         {
             return turn.out.push(origin.fail(Failure::Application(why.into_bytes().into())));
         }
-        if !self.state.pipelines.has_earlier(origin, partition) {
+        if !self.state.pipelines.has_earlier(origin, partition) && !self.local.large_writes.are_too_many() {
             let Some(ordinary) = self.try_fast(turn, caller, request) else { return };
             request = ordinary;
         }

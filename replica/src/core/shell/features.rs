@@ -104,6 +104,12 @@ impl Core {
         self.upkeep.set_late_nodes(nodes);
     }
 
+    /// Names the partitions that keys are leaving. They sweep no expired key, because its copy in another partition would expire too.
+    #[doc(hidden)]
+    pub fn set_exporting_partitions(&mut self, partitions: std::collections::BTreeSet<crate::PartitionId>) {
+        self.upkeep.set_exporting_partitions(partitions);
+    }
+
     /// Sets the bits of a [`RequestId`](crate::RequestId) that name its connection.
     ///
     /// A connection's reads and writes on a partition execute in the order of their submission, so a write waits for the quorum of

@@ -72,7 +72,7 @@ impl Upkeep<'_> {
         if is_catching_up || self.local.needs_incarnation {
             return None;
         }
-        if view.coordinator(copy.id) != Some(self.local.me.node) {
+        if view.coordinator(copy.id) != Some(self.local.me.node) || self.state.exporting_partitions.contains(&copy.id) {
             return None;
         }
         // A stand-in may hold a longer TTL.

@@ -1,5 +1,7 @@
 //! Makes the partitions store what their writes remove, while the other nodes could move keys without this one.
 
+use std::collections::BTreeSet;
+
 use crate::core::Action;
 use crate::core::local::turn_state::TurnState;
 use crate::core::upkeep::{Upkeep, UpkeepState};
@@ -9,6 +11,11 @@ impl UpkeepState {
     /// See [`Core::set_late_nodes`](crate::Core::set_late_nodes).
     pub(in crate::core) fn set_late_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.late_nodes = nodes.into_iter().collect();
+    }
+
+    /// See [`Core::set_exporting_partitions`](crate::Core::set_exporting_partitions).
+    pub(in crate::core) fn set_exporting_partitions(&mut self, partitions: BTreeSet<PartitionId>) {
+        self.exporting_partitions = partitions;
     }
 }
 

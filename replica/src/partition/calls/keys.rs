@@ -226,6 +226,12 @@ impl<'a, 's> Keys<'a, 's> {
         self.partitions.current().is_alone()
     }
 
+    /// Returns whether this node is a stand-in, whose copy has only the writes that it has received.
+    #[must_use]
+    pub fn is_stand_in(&self) -> bool {
+        !self.partitions.current().cluster.is_replica
+    }
+
     /// Returns whether every replica has an event, and all events that are concurrent with it.
     #[must_use]
     pub fn is_settled(&self, dot: &Dot) -> bool {

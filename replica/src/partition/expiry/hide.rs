@@ -98,6 +98,8 @@ impl Partition {
         }
         let mut has_expired = false;
         let mut has_survivor = false;
+        // The TTL of a string names only its values, but its notes end with them.
+        let is_string = reading::is_present(&open.record.value.live);
         let mut cells = CellCursor::new(self.id, open);
         while !(has_expired && has_survivor)
             && let Some(listed) = cells.next(txn)?
@@ -107,7 +109,8 @@ impl Partition {
                 let expired = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
                 cell.state.live.retain(|dot, _| expired.binary_search(dot).is_err());
                 has_expired |= !expired.is_empty();
-                has_survivor |= reading::is_present(&cell.state.live);
+                let ends_with_string = is_string && cell.id.kind == CellKind::Note;
+                has_survivor |= reading::is_present(&cell.state.live) && !ends_with_string;
             }
         }
         let extent = match (has_expired, has_survivor) {

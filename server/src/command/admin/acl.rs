@@ -1,16 +1,20 @@
-//! The `ACL` command: this node's users and their permissions.
+//! The `ACL` command: the users and their permissions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::crypto::ring;
 
-use crate::acl::{CATEGORIES, Catalog, User};
+use crate::acl::cluster_users::State;
+use crate::acl::{CATEGORIES, Catalog, DEFAULT, Load, User};
+use crate::command::metadata_edits::once_shared;
 use crate::command::spec::registry::find;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::record_subcommand;
-use crate::command::spec::{Command, NO_KEYS, on_connection};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::command::{audit, authorize};
 use crate::node::Node;
+use crate::node::users::Editor;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -24,10 +28,10 @@ const PASSWORD_BITS: (i64, i64) = (4_096, 256);
 pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "ACL",
     -2,
-    &["admin", "noscript"],
+    &["admin", "noscript", IN_TURN],
     NO_KEYS,
     "server",
-    "Manages this node's users and their permissions.",
+    "Manages the users and their permissions.",
     acl,
 )
 .subcommands(subcommands::ACL)];
@@ -36,9 +40,11 @@ fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     let sub = arguments.keyword(1);
     record_subcommand(arguments, session);
     let reply = match (sub.as_str(), arguments.len()) {
-        ("SETUSER", 3..) => set_user(arguments, session, node),
+        ("SETUSER", 3..) => return change_users(arguments, session, node, || set_user(arguments, Editor::Acl, node)),
         ("GETUSER", 3) => node.acl.user(&arguments.text(2)).map_or(Reply::Null, |user| describe_user(&user)),
-        ("DELUSER", 3..) => delete_users(arguments, session, node),
+        ("DELUSER", 3..) => {
+            return change_users(arguments, session, node, || delete_users(arguments, Editor::Acl, node));
+        }
         ("LIST", 2) => Reply::array(node.acl.users().iter().map(|user| user.describe())),
         ("USERS", 2) => Reply::array(node.acl.users().iter().map(|user| user.name().to_owned())),
         ("WHOAMI", 2) => Reply::copied(session.user.name().as_bytes()),
@@ -47,39 +53,77 @@ fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         ("GENPASS", 2 | 3) => generate_password(arguments),
         ("LOG", 2 | 3) => log(arguments, node),
         ("DRYRUN", 4..) => dry_run(arguments, node),
-        ("SAVE", 2) => ok_or_error(node.acl.save()),
-        ("LOAD", 2) => ok_or_error(load_for(session, node, true)),
+        ("SAVE", 2) => return change_users(arguments, session, node, || save(node)),
+        ("LOAD", 2) => {
+            return change_users(arguments, session, node, || node.load_acl_file(Load::Command).map(|()| Reply::ok()));
+        }
         ("CAT" | "GENPASS" | "LOG", _) => {
             Reply::error(format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try ACL HELP."))
         }
         _ => subcommands::unknown(arguments),
     };
-    if matches!(sub.as_str(), "SETUSER" | "DELUSER" | "LOAD" | "SAVE") && !reply.is_error() {
-        audit::record(arguments, session);
-    }
     reply.into()
 }
 
-/// Checks the name of a new user.
-pub(in crate::command) fn parse_user_name(name: &[u8]) -> Result<&str, Reply> {
-    if name.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0) {
-        return Err(Reply::error("ERR Usernames can't contain spaces or null characters"));
+/// Makes a change of users, logs it, and replies once the reachable nodes have it.
+pub(in crate::command) fn change_users(
+    arguments: &Arguments<'_>,
+    session: &mut Session,
+    node: &Arc<Node>,
+    change: impl FnOnce() -> Result<Reply, String>,
+) -> Step {
+    let (outcome, is_revoked) = session.client.change_users(change);
+    session.closing |= is_revoked;
+    if outcome.is_ok() {
+        audit::record(arguments, session);
     }
-    std::str::from_utf8(name).map_err(|_| Reply::error("ERR Usernames must be valid UTF-8"))
+    let reply = outcome.unwrap_or_else(|why| Reply::error(format!("ERR {why}")));
+    once_shared(reply.into(), session, node)
 }
 
-fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
-    let name = match parse_user_name(arguments.get(2)) {
-        Ok(name) => name,
-        Err(refused) => return refused,
-    };
-    let user = node.acl.set(name, &arguments.skip(3).collect::<Vec<_>>());
-    ok_or_error(user.map(|user| end_forbidden_subscriptions(&user, session, node)))
+/// Checks the name of a new user.
+fn parse_user_name(name: &[u8]) -> Result<&str, String> {
+    if name.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0) {
+        return Err("Usernames can't contain spaces or null characters".to_owned());
+    }
+    std::str::from_utf8(name).map_err(|_| "Usernames must be valid UTF-8".to_owned())
 }
 
-/// Disconnects the user's clients that subscribe to a channel that is now forbidden, or that may no longer monitor.
-fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) {
-    disconnect(node.forbidden_clients(user).iter(), session);
+/// Returns the names after the subcommand. One that is not valid belongs to no user.
+pub(in crate::command) fn user_names(arguments: &Arguments<'_>) -> BTreeSet<String> {
+    arguments.skip(2).filter_map(|name| parse_user_name(name).ok()).map(str::to_owned).collect()
+}
+
+pub(in crate::command) fn set_user(
+    arguments: &Arguments<'_>,
+    editor: Editor,
+    node: &Arc<Node>,
+) -> Result<Reply, String> {
+    let name = parse_user_name(arguments.get(2))?;
+    let rules: Vec<&[u8]> = arguments.skip(3).collect();
+    node.change_cluster_users(editor, |_| Ok(vec![(name.to_owned(), State::Defined(node.acl.edited(name, &rules)?))]))?;
+    Ok(Reply::ok())
+}
+
+/// Records the removal of unknown users too, because another node's file may have them.
+pub(in crate::command) fn delete_users(
+    arguments: &Arguments<'_>,
+    editor: Editor,
+    node: &Arc<Node>,
+) -> Result<Reply, String> {
+    let names = user_names(arguments);
+    if names.contains(DEFAULT) {
+        return Err("The 'default' user cannot be removed".to_owned());
+    }
+    let existing = names.iter().filter(|name| node.acl.user(name).is_some()).count();
+    node.change_cluster_users(editor, |_| Ok(names.into_iter().map(|name| (name, State::Removed)).collect()))?;
+    Ok(Reply::count(existing))
+}
+
+fn save(node: &Arc<Node>) -> Result<Reply, String> {
+    node.acl.save()?;
+    node.declare_file_users();
+    Ok(Reply::ok())
 }
 
 /// Closes connections. The caller's own closes after its reply.
@@ -91,41 +135,6 @@ pub(super) fn disconnect<'c>(clients: impl Iterator<Item = &'c Arc<crate::client
             client.kill.notify_one();
         }
     }
-}
-
-fn disconnect_users(users: &[String], session: &mut Session, node: &Node) {
-    let clients = node.clients.all();
-    disconnect(clients.iter().filter(|client| users.iter().any(|user| client.belongs_to(user))), session);
-}
-
-fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
-    if arguments.skip(2).any(|name| name == b"default") {
-        return Reply::error("ERR The 'default' user cannot be removed");
-    }
-    let names: Vec<String> = arguments.skip(2).filter_map(|name| String::from_utf8(name.to_vec()).ok()).collect();
-    let removed: Vec<String> = names.into_iter().filter(|name| node.acl.remove(name)).collect();
-    disconnect_users(&removed, session, node);
-    Reply::count(removed.len())
-}
-
-fn ok_or_error(outcome: Result<(), impl std::fmt::Display>) -> Reply {
-    outcome.map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
-}
-
-/// Reads the ACL file again, as `ACL LOAD` does, and disconnects the users that it changes.
-///
-/// # Errors
-/// The file cannot be loaded. The users are then unchanged.
-pub(crate) fn reload(node: &Node) -> Result<(), String> {
-    load_for(&mut Session::without_connection(), node, false)
-}
-
-fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), String> {
-    // Connections of the default user stay, as in Redis.
-    let changed: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
-    disconnect_users(&changed, session, node);
-    end_forbidden_subscriptions(&node.acl.default_user(), session, node);
-    Ok(())
 }
 
 fn describe_user(user: &User) -> Reply {

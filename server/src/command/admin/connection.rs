@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::acl::LogContext;
-use crate::clients::ClientType;
+use crate::acl::{LogContext, hash_password};
 use crate::clients::pause::Paused;
+use crate::clients::{ClientType, Login};
 use crate::command::admin::tracking;
 use crate::command::authorize;
 use crate::command::data::blocking::parse_timeout_ms;
@@ -149,6 +149,7 @@ fn authenticate(user: &[u8], password: &[u8], session: &mut Session, node: &Node
         authorize::log(node, session, "auth", LogContext::TopLevel, command, &username);
         return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
     };
+    session.client.set_login(Some(Login { at_micros: node.now_micros(), password_hash: hash_password(password) }));
     session.become_user(user);
     session.is_authenticated = true;
     Ok(())

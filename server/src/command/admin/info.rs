@@ -182,7 +182,8 @@ fn persistence(node: &Node) -> Lines {
         ("aof_last_write_status", "ok".to_owned()),
         ("durability", node.options.durability_name().to_owned()),
         ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
-        ("unacknowledged_losses", node.storage.losses.all().len().to_string()),
+        ("impossible_quorum", node.impossible_quorum(node.view().members.replicas()).unwrap_or_default()),
+        ("unacknowledged_losses", node.losses().len().to_string()),
     ]
 }
 

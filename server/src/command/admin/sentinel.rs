@@ -1,7 +1,7 @@
 //! `SENTINEL`: the discovery commands of Redis Sentinel.
 //!
 //! Every node takes writes, so each answers as a sentinel whose master is that node itself. A client that is given all
-//! nodes as its sentinels finds a live one, and another when that fails. The others publish `+switch-master` then.
+//! nodes as its sentinels finds one that is ready, and another when that fails. The others publish `+switch-master` then.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::command::admin::cluster::id_of;
 use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
+use crate::node::ready::Readiness;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -43,15 +44,18 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
         .filter(|(id, it)| **id != node.id && view.alive.contains(id) && !it.client_address.ip().is_unspecified());
     let others: Vec<Reply> =
         others.map(|(id, it)| describe(&id_of(*id), it.client_address, &id_of(*id), "sentinel", [])).collect();
+    // A node that is not ready may have old data. Its clients then ask the next sentinel.
+    let is_ready = Readiness::of(node).is_ready;
     let master = |name: &str| {
         let counts = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
-        describe(name, own, &id_of(node.id), "master", counts)
+        describe(name, own, &id_of(node.id), if is_ready { "master" } else { "s_down,o_down,master" }, counts)
     };
     match arguments.len() {
         2 => node.options.sentinel_master.split(',').for_each(|name| node.master_names.note(name.trim(), own)),
         _ => node.master_names.note(&arguments.text(2), own),
     }
     let reply = match arguments.keyword(1).as_str() {
+        "GET-MASTER-ADDR-BY-NAME" if !is_ready => Reply::NullArray,
         "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
         "MASTERS" => Reply::Array(node.options.sentinel_master.split(',').map(|name| master(name.trim())).collect()),
         "MASTER" => master(&arguments.text(2)),
@@ -70,13 +74,14 @@ fn describe<const N: usize>(
     name: &str,
     address: SocketAddr,
     id: &str,
-    role: &str,
+    flags: &str,
     counts: [(&'static str, usize); N],
 ) -> Reply {
     let ip = address.ip().to_string();
     let port = address.port().to_string();
+    let role = flags.rsplit(',').next().unwrap_or(flags);
     let fields =
-        [("name", name), ("ip", &ip), ("port", &port), ("runid", id), ("flags", role), ("role-reported", role)];
+        [("name", name), ("ip", &ip), ("port", &port), ("runid", id), ("flags", flags), ("role-reported", role)];
     let counts = counts.map(|(name, count)| (name, count.to_string()));
     let fields = fields.map(|(name, value)| (name, value.to_owned())).into_iter().chain(counts);
     Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())

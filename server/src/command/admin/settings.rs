@@ -105,7 +105,8 @@ pub(in crate::command) fn parse_changes<'n>(
     let mut changes = Vec::new();
     for at in (2..arguments.len()).step_by(2) {
         let name = arguments.text(at).to_ascii_lowercase();
-        changes.push(match Change::of(&name, &arguments.text(at + 1), node) {
+        let change = Change::of(&name, &arguments.text(at + 1), node);
+        changes.push(match change.map(|change| change?.checked(node)) {
             Some(Ok(change)) => change,
             Some(Err(why)) => {
                 return Err(Reply::error(format!(

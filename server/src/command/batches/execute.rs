@@ -12,12 +12,13 @@ use crate::command::spec::registry::resolve;
 use crate::command::spec::{Command, KeySpec};
 use crate::command::timing::Stopwatch;
 use crate::node::Node;
+use crate::node::large_writes::LARGE_WRITE_BYTES;
 use crate::request::arguments::Arguments;
 use crate::request::batch::{Executed, Header, stopped_at};
 use crate::request::error::as_execabort;
 use crate::resp::{Reply, Scan, Scanner};
 
-/// A batch that runs alone ends once its replies have this size, or its scripts have taken this long. It also ends before a read
+/// A batch that runs alone ends once its replies have this size, its writes are large, or its scripts have taken this long. It also ends before a read
 /// with a larger reply, which the client's node may then take from its own copy.
 const MAX_REPLY_BYTES: usize = 256 * 1024;
 const MAX_SCRIPT_TIME: Duration = Duration::from_millis(20);
@@ -44,7 +45,7 @@ pub(in crate::command) fn execute(
 ) -> Result<Vec<u8>, Failure> {
     let mut run = Run::new(header, text, node);
     let mut scanner = Scanner::default();
-    while !text.is_empty() && !run.ends_early() {
+    while !text.is_empty() && !run.ends_early(keys) {
         let Ok(Scan::Command { len }) = scanner.scan(text) else { return Err(Failure::NotUnderstood) };
         run.execute_next(&Arguments::new(&scanner, text), keys)?;
         text = &text[len..];
@@ -91,10 +92,13 @@ impl<'n> Run<'n> {
         }
     }
 
-    fn ends_early(&self) -> bool {
-        let is_long = self.replies.len() > MAX_REPLY_BYTES || self.script_time > MAX_SCRIPT_TIME;
+    fn ends_early(&self, keys: &Keys<'_, '_>) -> bool {
         let may_end = self.header.runs_alone && !self.header.is_retry && self.transaction.is_none();
-        self.has_large_read || (is_long && may_end)
+        if !may_end {
+            return self.has_large_read;
+        }
+        let is_large = self.replies.len() > MAX_REPLY_BYTES || keys.written_bytes() > LARGE_WRITE_BYTES;
+        self.has_large_read || is_large || self.script_time > MAX_SCRIPT_TIME
     }
 
     fn has_room_for(&self, read: &Reply) -> bool {
@@ -147,6 +151,14 @@ impl<'n> Run<'n> {
         let node = self.node;
         if self.is_overtaken.get(self.commands) == Some(&true) && !command.has(Flags::WRITE) {
             return Ok(Reply::error(OVERTAKEN_READ));
+        }
+        // A batch that runs alone is refused whole, and its connection then sends each command. This one cannot be sent again.
+        if self.header.adds_data
+            && !self.header.runs_alone
+            && let Some(refused) = node.out_of_memory()
+            && command.denies_oom(arguments)
+        {
+            return Ok(refused);
         }
         if node.tracks_access() || !node.slots.is_default_home(keys.partition()) {
             self.admit_keys(command, arguments, keys)?;

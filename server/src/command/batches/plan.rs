@@ -84,6 +84,7 @@ impl Batch {
             || node.memory.awaits_checkpoint();
         let checks_commands = node.monitors.are_there()
             || node.out_of_memory().is_some()
+            || node.storage.losses.awaits_operator()
             || node.config.max_value_bytes.get() < MAX_BYTES as u64;
         is_ordinary && !delays_commands && !checks_commands && node.peers.all_have(Capabilities::BATCHES)
     }

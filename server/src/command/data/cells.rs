@@ -9,6 +9,7 @@ use crdt::reading;
 use crdt::rules::Ttls;
 use replica::{ByteString, Capabilities, CellId, CellKind, Failure, Found, Keys, Position, Read, Start};
 
+use crate::command::data::hyperloglog;
 use crate::command::limits::{check_member, require_documents};
 use crate::keyspace::document;
 use crate::keyspace::document::Documents;
@@ -74,6 +75,10 @@ pub(crate) fn export_with(
             _ => Start::First,
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
+            // A copy starts a history of its own.
+            if kind == CellKind::Note && name == hyperloglog::additions::NOTE {
+                return ControlFlow::Continue(());
+            }
             if kind == CellKind::Note && document::is_note(name) && !(has_document && name == document::DEVICES) {
                 return ControlFlow::Continue(());
             }

@@ -1,5 +1,6 @@
 //! HyperLogLog commands. A sketch is one cell, whose siblings merge by taking the maximum of each register.
 
+pub(crate) mod additions;
 mod redis_format;
 mod sketch;
 
@@ -8,9 +9,10 @@ use std::sync::Arc;
 
 use crdt::reading;
 use replica::{Answer, Capabilities, CellId, CellKind, Found, Keys, Operation, Read};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::acl::Access;
+use crate::command::data::hyperloglog::additions::Additions;
 use crate::command::data::hyperloglog::sketch::{Hashes, Sketch, murmur};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_at, found_in, no_owner, request, try_ask};
@@ -108,8 +110,50 @@ fn merged(siblings: &[Vec<u8>]) -> Result<Option<Sketch>, Refused> {
     Ok(Some(all))
 }
 
-fn siblings_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Vec<u8>>, Refused> {
+fn stored_siblings(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Vec<u8>>, Refused> {
     Ok(siblings(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?))
+}
+
+/// Reads a key's additions, unless this is a stand-in's copy. That may lack an anchor which was never removed.
+fn additions_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<Additions>, Refused> {
+    if keys.is_stand_in() {
+        return Ok(None);
+    }
+    Ok(Some(Additions::of(&keys.read(key, &Read::Cells(vec![additions::cell()]))?)))
+}
+
+/// Returns whether a removal of the key may be happening beyond this node's reach.
+fn lacks_an_owner(keys: &Keys<'_, '_>, node: &Node) -> bool {
+    let view = node.view();
+    view.replicas(keys.partition()).serving.iter().any(|owner| !view.alive.contains(owner))
+}
+
+/// Adds registers to a key's sketch, which `add` changes. That returns whether the sketch must be written, and what it has added.
+fn change_sketch(
+    key: &[u8],
+    additions: Option<Additions>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    add: impl FnOnce(&mut Sketch, bool) -> Result<(bool, Sketch), Refused>,
+) -> Result<(), Refused> {
+    let mut siblings = stored_siblings(keys, key)?;
+    if let Some(additions) = &additions {
+        siblings = additions.surviving(siblings);
+    }
+    let mut sketch = merged(&siblings)?.unwrap_or_else(|| new_sketch(node));
+    let (has_changed, added) = add(&mut sketch, siblings.is_empty())?;
+    let has_orphans = additions.as_ref().is_some_and(Additions::has_orphans);
+    // An element that changes no register would still be lost to a concurrent removal.
+    let is_unrecorded = additions.is_some() && lacks_an_owner(keys, node);
+    if !has_changed && siblings.len() == 1 && !has_orphans && !is_unrecorded {
+        return Ok(());
+    }
+    let bytes = sketch.to_bytes();
+    keys.join(key, &bytes)?;
+    if let Some(additions) = additions.filter(|_| has_orphans || !node.is_standalone()) {
+        additions.record(added, xxh3_64(&bytes), key, keys)?;
+    }
+    Ok(())
 }
 
 /// A HyperLogLog on its way to a Redis.
@@ -139,21 +183,35 @@ fn new_sketch(node: &Node) -> Sketch {
 
 fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
+    let additions = additions_of(keys, key)?;
     let of_dense = |value: &[u8]| redis_format::patch_of_dense(value, arguments.skip(2).map(murmur));
-    if let Some(patch) = keys.with_large_string(key, of_dense)?.flatten() {
-        let has_changed = !patch.is_empty();
-        if has_changed {
-            keys.patch(key, patch)?;
+    let may_patch = additions.as_ref().is_none_or(|it| !it.has_orphans()) && !lacks_an_owner(keys, node);
+    if may_patch && let Some(patch) = keys.with_large_string(key, of_dense)?.flatten() {
+        if patch.is_empty() {
+            return Ok(Reply::Integer(0));
         }
-        return Ok(Reply::Integer(has_changed.into()));
+        keys.patch(key, patch)?;
+        if let Some(additions) = additions.filter(|_| !node.is_standalone()) {
+            let result_hash = match keys.with_large_string(key, xxh3_64)? {
+                Some(hash) => hash,
+                None => xxh3_64(&stored_siblings(keys, key)?.concat()),
+            };
+            additions.record(Sketch::new(Hashes::Murmur).of_elements(arguments.skip(2)), result_hash, key, keys)?;
+        }
+        return Ok(Reply::Integer(1));
     }
-    let siblings = siblings_of(keys, key)?;
-    let mut sketch = merged(&siblings)?.unwrap_or_else(|| new_sketch(node));
-    let (mut counts_more, mut must_write) = (siblings.is_empty(), siblings.len() != 1);
-    for (is_counted, has_changed) in arguments.skip(2).map(|element| sketch.add(element)) {
-        (counts_more, must_write) = (counts_more | is_counted, must_write | has_changed);
-    }
-    must_write.then(|| keys.join(key, &sketch.to_bytes())).transpose()?;
+
+    let mut counts_more = false;
+    change_sketch(key, additions, keys, node, |sketch, is_new| {
+        counts_more = is_new;
+        let mut has_changed = false;
+        for element in arguments.skip(2) {
+            let (is_counted, is_changed) = sketch.add(element);
+            counts_more |= is_counted;
+            has_changed |= is_changed;
+        }
+        Ok((has_changed, sketch.of_elements(arguments.skip(2))))
+    })?;
     Ok(Reply::Integer(counts_more.into()))
 }
 
@@ -172,7 +230,8 @@ fn with_sketches(
     if let Some(partition) = partitions.find(|it| !node.sees_owner(*it)) {
         return refusal(&no_owner(partition, node), node).into();
     }
-    let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    let read =
+        |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value(), additions::cell()])));
     try_ask(arguments.skip(1).map(read).collect(), move |answers, node| {
         if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
             return Reply::wrong_type().into();
@@ -184,7 +243,7 @@ fn with_sketches(
 fn union(answers: &[Answer], node: &Node) -> Result<Sketch, Refused> {
     let mut all = new_sketch(node);
     for found in found_in(answers) {
-        if let Some(one) = merged(&siblings(found))? {
+        if let Some(one) = merged(&Additions::of(found).surviving(siblings(found)))? {
             unite(&mut all, &one)?;
         }
     }
@@ -198,7 +257,7 @@ fn estimate(answers: &[Answer], node: &Node) -> Result<u64, Refused> {
         static ESTIMATES: RefCell<foldhash::HashMap<u64, u64>> = RefCell::default();
     }
     let mut hash = 0;
-    for (_, cell) in found_in(answers).flat_map(|found| found.of(CellKind::Value)) {
+    for (_, cell) in found_in(answers).flat_map(|found| found.of(CellKind::Value).chain(found.of(CellKind::Note))) {
         hash =
             reading::siblings(&cell.live).iter().fold(!hash, |hash, sibling| xxh3_64_with_seed(&sibling.value, hash));
     }
@@ -228,8 +287,11 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 
 /// Merges `PFMERGE`'s result into the destination, so that elements added meanwhile are kept.
 fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let mut hll = merged(&siblings_of(keys, arguments.get(1))?)?.unwrap_or_else(|| new_sketch(node));
-    unite(&mut hll, &parse(arguments.get(2))?)?;
-    keys.join(arguments.get(1), &hll.to_bytes())?;
+    let key = arguments.get(1);
+    let added = parse(arguments.get(2))?;
+    change_sketch(key, additions_of(keys, key)?, keys, node, |sketch, _| {
+        unite(sketch, &added)?;
+        Ok((true, added))
+    })?;
     Ok(Reply::ok())
 }

@@ -1,4 +1,4 @@
-//! `SORT`: orders a list, set or sorted set by its elements or by other keys. Reads across slots are not a snapshot.
+//! `SORT`: orders a list, set or sorted set by its elements or by other keys. Only reads across the slots of a cluster are not a snapshot.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -10,17 +10,21 @@ use crate::cold;
 use crate::command::audit;
 use crate::command::dot::{named, slot_buckets};
 use crate::command::feed_reader::started_feed;
+use crate::command::metadata_edits::{edits_metadata, once_shared};
 use crate::command::slot_moves::{self, Edit, Unmoved};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::units::SECONDS;
 use crate::config::zones;
-use crate::keyspace::buckets::{Bucket, Extras, MAX_BUCKETS, encode_with, name_of, name_of_check};
+use crate::keyspace::buckets::{
+    Bucket, Extras, MAX_BUCKETS, OPTIONS, encode_with, name_of, name_of_check, settings_of,
+};
 use crate::keyspace::feeds::MAX_FEEDS;
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::legacy::BucketSlot;
 use crate::keyspace::slots::rules::{KeySet, Rules};
 use crate::node::Node;
+use crate::node::settings::change::check_quorum;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::options::{WithOptions, with_options};
@@ -43,19 +47,52 @@ pub(super) const MAX_PREFIX_BYTES: usize = 249;
 const MAX_RETENTION_S: u64 = 3_650 * 86_400;
 
 const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [CHECK function] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
-                     GET key | LIST | DEL prefix";
+                     UNSET prefix option .. | GET key | LIST | DEL prefix";
 
+#[derive(Default)]
 struct Settings {
     quorums: Quorums,
     extras: Extras,
-    /// The function that checks uploads.
-    check: Option<String>,
+    check: Check,
+}
+
+/// A change of the function that checks uploads. Concurrent settings may have given a bucket several.
+#[derive(Default)]
+enum Check {
+    #[default]
+    Keep,
+    Set(String),
+    Remove,
+}
+
+impl Settings {
+    /// Returns those of the bucket with exactly this prefix.
+    fn current(prefix: &[u8], node: &Node) -> Option<Self> {
+        let (quorums, extras) = node.cluster(|cluster| settings_of(cluster.decisions(), prefix))?;
+        Some(Self { quorums, extras, check: Check::Keep })
+    }
+
+    /// Fills the options that these do not name from the bucket's.
+    fn added_to_current(self, prefix: &[u8], node: &Node) -> Self {
+        let current = Self::current(prefix, node).unwrap_or_default();
+        let extras = Extras {
+            is_evictable: self.extras.is_evictable || current.extras.is_evictable,
+            is_conditional: self.extras.is_conditional || current.extras.is_conditional,
+            feed_s: self.extras.feed_s.or(current.extras.feed_s),
+        };
+        let mut quorums = self.quorums.or(current.quorums);
+        if self.extras.is_conditional {
+            // Each zone would grant a lock of its own.
+            quorums.locality.get_or_insert(Locality::Cluster);
+        }
+        Self { quorums, extras, check: self.check }
+    }
 }
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let step = run_subcommand(arguments, session, node);
-    if arguments.is(1, "SET") || arguments.is(1, "DEL") {
-        audit::record_started(step, arguments, session)
+    if edits_metadata(arguments) {
+        once_shared(audit::record_started(step, arguments, session), session, node)
     } else {
         step
     }
@@ -64,6 +101,7 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
 fn run_subcommand(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let reply = match (arguments.keyword(1).as_str(), arguments.len()) {
         ("SET", 4..) => return set(arguments, session, node).unwrap_or_else(Step::Reply),
+        ("UNSET", 4..) => return unset(arguments, session, node).unwrap_or_else(Step::Reply),
         ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),
         ("LIST", 2) => {
             let mut all: Vec<Bucket> = node.buckets.all().to_vec();
@@ -71,7 +109,7 @@ fn run_subcommand(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>
             Ok(Reply::Array(all.iter().map(|bucket| describe(bucket, node)).collect()))
         }
         ("DEL", 3) if node.slots.bucket(arguments.get(2)) != BucketSlot::default() => {
-            return with_slot(arguments.get(2), None, session, node)
+            return with_slot(arguments.get(2), Slot::Shared, |_, _| None, session, node)
                 .map_reply(|it| if it.is_error() { it } else { Reply::Integer(1) });
         }
         ("DEL", 3) => {
@@ -101,10 +139,13 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
     let [is_one_slot, is_conditional, is_evictable] =
         SWITCHES.map(|switch| others().any(|at| arguments.is(at, switch)));
     let value_after = |at: usize| if at + 1 < arguments.len() { arguments.get(at + 1) } else { &[] };
-    let check = check_at.map(|at| parse_check(value_after(at), node)).transpose()?;
+    let check = match check_at {
+        Some(at) => Check::Set(parse_check(value_after(at), node)?),
+        None => Check::Keep,
+    };
     let feed_s = feed_at.map(|at| parse_retention(value_after(at))).transpose()?;
     let options = Arguments::kept(&options);
-    let WithOptions { mut quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
+    let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
         return Err(Reply::error(USAGE));
     }
@@ -112,20 +153,13 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
     if is_one_slot && prefix.len() > MAX_PREFIX_BYTES {
         return Err(long_prefix(prefix));
     }
-    let replicas = node.view().members.replicas();
-    let wanted = [quorums.r, quorums.w, quorums.pr, quorums.pw, quorums.dw].into_iter().flatten().max();
-    if wanted.is_some_and(|wanted| wanted > replicas) {
-        return Err(Reply::error(format!(
-            "ERR keys have {replicas} owners (DOT.LAYOUT STAGE REPLICAS): a larger quorum can never be met"
-        )));
-    }
+    check_quorum(quorums.largest().into(), node.view().members.replicas())
+        .map_err(|why| Reply::error(format!("ERR {why}")))?;
     if quorums.locality.is_some() {
         node.require(Capabilities::ZONES, "has no LOCALITY")?;
     }
     if is_conditional {
         node.require(Capabilities::TERMS, "has no CONDITIONAL")?;
-        // Each zone would grant a lock of its own.
-        quorums.locality.get_or_insert(Locality::Cluster);
     }
     if is_evictable {
         node.require(Capabilities::SLOT_MOVES, "has no EVICTABLE")?;
@@ -145,14 +179,60 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
     }
     let settings = Settings { quorums, extras: Extras { is_evictable, is_conditional, feed_s }, check };
     if is_one_slot {
-        return Ok(with_slot(prefix, Some(settings), session, node));
+        let settings = move |prefix: &[u8], node: &Node| Some(settings.added_to_current(prefix, node));
+        return Ok(with_slot(prefix, Slot::Own, settings, session, node));
     }
-    let reply = store(prefix, Some(settings), node)?;
+    let reply = store(prefix, Some(settings.added_to_current(prefix, node)), node)?;
     let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
     Ok(match feed_s {
         Some(_) => Step::Wait(Box::pin(async move { await_feed(&prefix, &node).map(|()| reply).await })),
         None => reply.into(),
     })
+}
+
+/// Removes options, and replies with 1 if there is such a bucket.
+fn unset(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
+    let prefix = arguments.get(2);
+    let options: Vec<String> = (3..arguments.len()).map(|at| arguments.keyword(at).to_string()).collect();
+    // Checks the names, before any key moves.
+    without(Settings::default(), &options)?;
+    if Settings::current(prefix, node).is_none() {
+        return Ok(Reply::Integer(0).into());
+    }
+    let gives_up_slot = options.iter().any(|name| name == "ONESLOT") && node.slots.bucket(prefix).is_one_slot;
+    let settings = move |prefix: &[u8], node: &Node| without(Settings::current(prefix, node)?, &options).ok();
+    let step = if gives_up_slot {
+        with_slot(prefix, Slot::Shared, settings, session, node)
+    } else {
+        store(prefix, settings(prefix, node), node)?.into()
+    };
+    Ok(step.map_reply(|reply| if reply.is_error() { reply } else { Reply::Integer(1) }))
+}
+
+fn without(mut settings: Settings, options: &[String]) -> Result<Settings, Reply> {
+    let Settings { quorums, extras, check } = &mut settings;
+    for option in options {
+        match option.as_str() {
+            "R" => quorums.r = None,
+            "W" => quorums.w = None,
+            "PR" => quorums.pr = None,
+            "PW" => quorums.pw = None,
+            "DW" => quorums.dw = None,
+            "STRICT" => _ = quorums.kind.take_if(|kind| *kind == QuorumKind::Strict),
+            "SLOPPY" => _ = quorums.kind.take_if(|kind| *kind == QuorumKind::Sloppy),
+            "MONOTONIC" => quorums.write_back = false,
+            "TIMEOUT" => quorums.timeout_ms = None,
+            "LOCALITY" => quorums.locality = None,
+            "CONDITIONAL" => extras.is_conditional = false,
+            "EVICTABLE" => extras.is_evictable = false,
+            "FEED" => extras.feed_s = None,
+            "CHECK" => *check = Check::Remove,
+            // It is one of the slot rules.
+            "ONESLOT" => {}
+            _ => return Err(Reply::error(format!("ERR DOT.BUCKET UNSET takes only the names of options: {OPTIONS}"))),
+        }
+    }
+    Ok(settings)
 }
 
 /// The function need not be loaded yet: a restore or a deployment may bring it later.
@@ -180,14 +260,27 @@ async fn await_feed(prefix: &[u8], node: &Node) {
     }
 }
 
-/// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
-fn with_slot(prefix: &[u8], settings: Option<Settings>, session: &Session, node: &Arc<Node>) -> Step {
+/// Whether a bucket has `ONESLOT`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Slot {
+    Own,
+    Shared,
+}
+
+/// Moves a bucket's keys, and then stores the settings that it has by then. It is completed even if the client disconnects.
+fn with_slot(
+    prefix: &[u8],
+    slot: Slot,
+    settings: impl FnOnce(&[u8], &Node) -> Option<Settings> + 'static,
+    session: &Session,
+    node: &Arc<Node>,
+) -> Step {
     let user = Arc::clone(&session.user);
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
     let change = async move {
-        set_slot(&prefix, settings.is_some(), &user, &node).await?;
-        let reply = store(&prefix, settings, &node)?;
+        set_slot(&prefix, slot == Slot::Own, &user, &node).await?;
+        let reply = store(&prefix, settings(&prefix, &node), &node)?;
         await_feed(&prefix, &node).await;
         Ok(reply)
     };
@@ -222,14 +315,14 @@ fn store(prefix: &[u8], settings: Option<Settings>, node: &Arc<Node>) -> Result<
     if has_feed && old_feed.is_none() {
         node.set_feed_id(prefix, true).map_err(refused)?;
     }
-    let check = settings.as_ref().and_then(|settings| settings.check.as_deref());
+    let check = settings.as_ref().map_or(&Check::Remove, |settings| &settings.check);
     // The check comes first and goes last, so that a failure in between leaves no upload unchecked.
-    if let Some(function) = check {
+    if let Check::Set(function) = check {
         store_metadata((&name_of_check(prefix), prefix), Some(function.as_bytes()), node)?;
     }
     let value = settings.as_ref().map(|settings| encode_with(&settings.quorums, settings.extras));
     store_metadata((&name_of(prefix), prefix), value.as_deref(), node)?;
-    if check.is_none() && node.buckets.own_check(prefix).is_some() {
+    if matches!(check, Check::Remove) && node.buckets.own_check(prefix).is_some() {
         store_metadata((&name_of_check(prefix), prefix), None, node)?;
     }
     if let Some(feed) = old_feed.filter(|_| !has_feed) {

@@ -6,7 +6,8 @@ use replica::Capabilities;
 
 use crate::command::admin::settings::{matching_settings, parse_changes};
 use crate::command::audit;
-use crate::command::dot::{named, once_shared, text};
+use crate::command::dot::{named, text};
+use crate::command::metadata_edits::once_shared;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::node::settings::change::{Change, LOG_LEVEL, REDIS_LOG_LEVEL};
@@ -71,7 +72,7 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
     }
     node.set_cluster_settings(&values).map_err(|why| Reply::error(format!("ERR {why}")))?;
     audit::record(arguments, session);
-    Ok(once_shared(Reply::ok(), node))
+    Ok(once_shared(Reply::ok().into(), session, node))
 }
 
 fn unset(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
@@ -88,5 +89,5 @@ fn unset(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Resu
     }
     node.set_cluster_settings(&values).map_err(|why| Reply::error(format!("ERR {why}")))?;
     audit::record(arguments, session);
-    Ok(once_shared(Reply::count(values.len()), node))
+    Ok(once_shared(Reply::count(values.len()).into(), session, node))
 }

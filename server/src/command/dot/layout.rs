@@ -92,7 +92,11 @@ pub(crate) fn unknown_node(name: &str, view: &View) -> Reply {
 fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     let change = if arguments.is(2, "REPLICAS") && arguments.len() == 4 {
         let replicas = parse_integer(arguments.get(3)).and_then(|n| u8::try_from(n).ok());
-        LayoutChange::Replicas(replicas.ok_or_else(|| Reply::error("ERR REPLICAS takes a number, 1 to 9"))?)
+        let replicas = replicas.ok_or_else(|| Reply::error("ERR REPLICAS takes a number, 1 to 9"))?;
+        if let Some(why) = node.impossible_quorum(replicas) {
+            return Err(Reply::error(format!("ERR first lower {why}")));
+        }
+        LayoutChange::Replicas(replicas)
     } else {
         let view = node.view();
         let name = arguments.text(2);
@@ -234,12 +238,12 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
     })
 }
 
-/// Returns the rules after the spread that a plan leads to, if it does.
+/// Returns the rules after `DOT.SLOTS SPREAD`, if a plan leaves nodes without keys until then.
 fn planned_spread(proposal: &Proposal, node: &Node) -> Option<Rules> {
     let view = node.view();
     let reachable = proposal.layout.roles.keys().filter(|owner| view.alive.contains(owner)).count();
     let grows = reachable > usize::from(proposal.layout.replicas);
-    if !grows || !node.slots.has_default_slot() || node.config.auto_slots.get() == 0 {
+    if !grows || !node.slots.has_default_slot() {
         return None;
     }
     let rules = node.slots.known().rules().clone();

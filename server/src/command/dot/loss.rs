@@ -1,9 +1,10 @@
-//! `DOT.LOSS`: lists and acknowledges the data that this node has lost.
+//! `DOT.LOSS`: lists and acknowledges the data that this node or the cluster has lost.
 
 use std::sync::Arc;
 
 use crate::command::audit;
-use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
+use crate::command::metadata_edits::once_shared;
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -13,22 +14,22 @@ use crate::resp::Reply;
 pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.LOSS",
     2,
-    &["admin"],
+    &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "Manages this node's losses of data that no peer has repaired.",
+    "Manages the losses of data that no peer has repaired.",
     loss,
 )
 .subcommands(subcommands::DOT_LOSS)];
 
 fn loss(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match arguments.keyword(1).as_str() {
-        "LIST" => Reply::Array(node.storage.losses.all().into_iter().map(Reply::bulk).collect()),
-        "ACK" => match node.storage.losses.acknowledge() {
+        "LIST" => Reply::Array(node.losses().into_iter().map(Reply::bulk).collect()),
+        "ACK" => match node.acknowledge_losses() {
             Ok(count) => {
                 tracing::info!("an operator has acknowledged {count} losses of data");
                 audit::record(arguments, session);
-                Reply::count(count)
+                return once_shared(Reply::count(count).into(), session, node);
             }
             Err(why) => Reply::error(format!("ERR cannot remove the record of the loss: {why}")),
         },

@@ -18,7 +18,6 @@ use crate::keyspace::slots::rules::{KeySet, Origin, Rules};
 use crate::keyspace::slots::two_phase::{self, Outcome};
 use crate::node::Node;
 use crate::node::cross_slot::{NOT_WRITABLE, Need, may_move};
-use crate::node::default_slot::{DefaultMove, all_owners_hold_all_keys};
 use crate::node::slot_moves::roster;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -43,6 +42,7 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
             sets(arguments, 3, node).and_then(|sets| gather(sets, Origin::Automatic, session, node))
         }
         ("GATHER", 3..) => sets(arguments, 2, node).and_then(|sets| gather(sets, Origin::Operator, session, node)),
+        ("SPREAD", 2) => spread_default_slot(session, node),
         ("SPREAD", 3..) => sets(arguments, 2, node).and_then(|sets| spread(sets, session, node)),
         _ => Err(Reply::error(USAGE)),
     };
@@ -89,7 +89,7 @@ fn gather(sets: Vec<KeySet>, origin: Origin, session: &Session, node: &Arc<Node>
 
 fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let description = format!("SPREAD {}", KeySet::arguments(&sets));
-    // Beneath the default slot, it only says what may be spread when the cluster grows.
+    // Beneath the default slot, it only says what a later `SPREAD` may move.
     let mut after = node.slots.known().lasting_rules().clone();
     let is_spread = |sets: &[KeySet], gathered: &KeySet| sets.iter().any(|set| set.includes(gathered));
     after.gathered.retain(|gathered, _| !is_spread(&sets, gathered));
@@ -108,19 +108,34 @@ fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step
     change(description, choice, session, node, move |rules| rules.gathered.retain(|it, _| !is_spread(&sets, it)))
 }
 
-/// Gathers all keys until the cluster has more nodes than replicas.
+/// Ends the default slot. What scripts and transactions have used together stays gathered.
+fn spread_default_slot(session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
+    check_may_move(&[KeySet::All], &session.user)?;
+    let rules = node.slots.known().rules().clone();
+    if node.spread_rules(&rules).gathering(&KeySet::All).is_some() {
+        return Err(Reply::error(
+            "ERR a script, a transaction or an operator needs all keys in one slot: DOT.SLOTS SPREAD ALL spreads them all the same",
+        ));
+    }
+    let choice = Choice { policy: Policy::Spread, ..Choice::of(node) };
+    let own = Arc::clone(node);
+    change("SPREAD".to_owned(), choice, session, node, move |rules| {
+        if rules.gather_all_automatically() {
+            *rules = own.spread_rules(rules);
+        }
+    })
+}
+
+/// Gathers all keys, and records from then on which are used together.
 fn use_default_slot(session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     node.require(Capabilities::DEFAULT_SLOT, "has no default slot")?;
     check_may_move(&[KeySet::All], &session.user)?;
-    if !all_owners_hold_all_keys(&node.view().members) {
-        return Err(Reply::error("ERR the cluster has more nodes than replicas: GATHER ALL uses only some of them"));
-    }
     // A task of its own stores the policy even if the client leaves.
     let task = tokio::task::spawn_local(gather_as_default(Arc::clone(&session.user), Arc::clone(node)));
     Ok(Step::Wait(Box::pin(async { task.await.unwrap_or_else(|why| Reply::error(format!("ERR {why}"))) })))
 }
 
-/// Stores the policy last. A node that saw it earlier would try to gather the keys too, and withdraw it if they are too large.
+/// Stores the policy last, so that a gather that fails changes nothing.
 async fn gather_as_default(user: Arc<User>, node: Arc<Node>) -> Reply {
     let apply = |rules: &mut Rules| {
         rules.gathered.insert(KeySet::All, Origin::Automatic);
@@ -131,7 +146,7 @@ async fn gather_as_default(user: Arc<User>, node: Arc<Node>) -> Reply {
     }
     match node.set_slot_policy(Policy::Default) {
         Ok(()) => Reply::ok(),
-        Err(why) => Reply::error(format!("ERR {why}; the keys are gathered, but growth will not spread them")),
+        Err(why) => Reply::error(format!("ERR {why}; the keys are gathered, but their use together is not recorded")),
     }
 }
 
@@ -232,7 +247,8 @@ fn describe_rules(rules: &Rules) -> Reply {
 fn status(node: &Node) -> Reply {
     let rules = node.slots.known().rules().clone();
     let together = if node.slots.has_default_slot() { describe_rules(&node.spread_rules(&rules)) } else { Reply::Null };
-    let due = node.due_default_move(&rules).map(|due| if due == DefaultMove::Gather { "gather" } else { "spread" });
+    let due = node.must_gather_for_joiner().then_some("gather");
+    let without_keys = node.members_without_keys();
     let known = node.slots.known();
     named([
         ("version", Reply::Integer(known.state.version() as i64)),
@@ -242,6 +258,7 @@ fn status(node: &Node) -> Reply {
         ("policy", text(known.policy.name())),
         ("due", due.map_or(Reply::Null, text)),
         ("stays-together", together),
+        ("without-keys", without_keys.map_or(Reply::Null, text)),
     ])
 }
 

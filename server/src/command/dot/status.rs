@@ -120,7 +120,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
 
 /// Describes the most severe problem in one sentence.
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
-    let losses = node.storage.losses.all();
+    let losses = node.losses();
     let absent = plural(silent, "one member does not answer", "members do not answer");
     match () {
         () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
@@ -128,8 +128,9 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
             format!("bad: {} partitions have too few reachable owners for a quorum", own.without_majority)
         }
         () if !losses.is_empty() => {
-            format!("bad: this node has lost data, which DOT.LOSS ACK acknowledges: {}", losses.join("; "))
+            format!("bad: data was lost, which DOT.LOSS ACK acknowledges: {}", losses.join("; "))
         }
+        () if let Some(why) = node.impossible_quorum(node.view().members.replicas()) => format!("bad: {why}"),
         () if node.disk.has_met_damage() => {
             "bad: this node has damaged records: it repairs them at its next start".to_owned()
         }
@@ -247,6 +248,6 @@ fn disk(node: &Node) -> Reply {
         ("syncs", number(node.disk.syncs.count())),
         ("is-behind", Reply::Integer(node.is_busy().into())),
         ("has-met-damage", Reply::Integer(node.disk.has_met_damage().into())),
-        ("losses", Reply::count(node.storage.losses.all().len())),
+        ("losses", Reply::count(node.losses().len())),
     ])
 }

@@ -8,7 +8,7 @@ use replica::{ByteString, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::command::slot_moves::pool;
-use crate::command::slot_moves::transfer::{Failed, Mover, reachable_owners};
+use crate::command::slot_moves::transfer::{Failed, Mover};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::slot_moves::Pass;
@@ -76,11 +76,11 @@ pub(crate) async fn fetch(names: &[Vec<u8>], node: &Node) -> Result<(), Failed> 
             transfers.push(mover.transfer(way.source, way.target, names));
         }
         try_join_all(transfers).await?;
-        node.slot_moves.arrivals.add(mover.period, names);
+        node.slot_moves.arrivals.add(mover.period, &mover.roster, names);
     }
     // Meanwhile the first ones may have been forgotten.
     if missing.len() > KEYS_AT_ONCE {
-        node.slot_moves.arrivals.add(mover.period, names);
+        node.slot_moves.arrivals.add(mover.period, &mover.roster, names);
     }
     Ok(())
 }
@@ -91,14 +91,14 @@ struct Way {
     target: PartitionId,
 }
 
-/// Groups the keys that may be in transit. Those without a reachable owner are left to the stand-ins, as at any other time.
+/// Groups the keys that may be in transit. None is left to the stand-ins: an owner that came into reach before the command has run
+/// would answer that the key does not exist.
 fn ways_of(names: &[Vec<u8>], node: &Node) -> BTreeMap<Way, Vec<ByteString>> {
-    let view = node.view();
     let mut ways = BTreeMap::<Way, Vec<ByteString>>::new();
     for name in names.iter().filter(|name| node.may_be_in_transit(name)) {
         let known = node.slots.known();
         let target = known.rules().partition(name);
-        for source in known.former_homes(name).into_iter().filter(|_| reachable_owners(target, &view) > 0) {
+        for source in known.former_homes(name) {
             let names = ways.entry(Way { source, target }).or_default();
             if !names.iter().any(|other| other.0 == *name) {
                 names.push(name.clone().into());

@@ -122,6 +122,6 @@ impl Mover<'_, &Node> {
     }
 
     fn note_arrived(&self, names: impl Iterator<Item = ByteString>) {
-        self.node.slot_moves.arrivals.add(self.period, &names.map(|name| name.0).collect::<Vec<_>>());
+        self.node.slot_moves.arrivals.add(self.period, &self.roster, &names.map(|name| name.0).collect::<Vec<_>>());
     }
 }

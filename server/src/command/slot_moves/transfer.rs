@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use crate::command::slot_moves::calls::{Piece, Probed, Remains, TransferCall};
 use crate::command::slot_moves::ledger::{Names, Receipt, Removals, Scope, Stamp};
-use crate::keyspace::slots::protocol::Period;
+use crate::keyspace::slots::protocol::{Period, Roster};
 use crate::node::Node;
 use crate::node::slot_moves::roster;
 use crate::request::call::{decode_reply, put_in_term};
@@ -55,6 +55,8 @@ pub struct Mover<'n, T> {
     pub(super) node: &'n Node,
     transport: T,
     pub(super) period: Period,
+    /// The nodes that were reachable then.
+    pub(super) roster: Roster,
     /// The size of a batch.
     pub batch_bytes: usize,
 }
@@ -81,7 +83,8 @@ pub(super) fn reachable_owners(partition: PartitionId, view: &View) -> usize {
 impl<'n, T: Transport> Mover<'n, T> {
     /// Creates a mover.
     pub fn new(node: &'n Node, transport: T) -> Self {
-        Self { node, transport, period: node.slots.known().state.period(), batch_bytes: BATCH_BYTES }
+        let roster = roster(&transport.view());
+        Self { node, transport, period: node.slots.known().state.period(), roster, batch_bytes: BATCH_BYTES }
     }
 
     pub(super) fn has_majority(&self) -> bool {

@@ -94,7 +94,7 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
     let Operation::Write(write) = operation else { return false };
     match write {
         Write::Call(call) => match Call::decode_inner(&call.0) {
-            None => Header::of(&call.0).is_some_and(|batch| batch.adds_data),
+            None => Header::of(&call.0).is_some_and(|batch| batch.adds_data && batch.runs_alone),
             Some(Call::Command(words)) => any_adds_data(&[words]),
             Some(Call::Transaction { commands, .. }) => any_adds_data(&commands),
             Some(Call::Requests(_, operations)) => operations.iter().any(|it| {

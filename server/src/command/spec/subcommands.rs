@@ -47,16 +47,18 @@ const HELP: Subcommand = sub("HELP", 2, PLAIN, NO_KEYS, "Lists the subcommands."
 
 pub(crate) const ACL: &[Subcommand] = &[
     sub("CAT", -2, NOSCRIPT, NO_KEYS, "Lists the categories, or the commands of one.").takes("[category]"),
-    sub("DELUSER", -3, ADMIN, NO_KEYS, "Removes users, and closes their connections.").takes("username .."),
+    sub("DELUSER", -3, ADMIN, NO_KEYS, "Removes users on all nodes, and closes their connections.")
+        .takes("username .."),
     sub("DRYRUN", -4, ADMIN, NO_KEYS, "Tells whether a user may run a command, and does not run it.")
         .takes("username command [argument ..]"),
     sub("GENPASS", -2, NOSCRIPT, NO_KEYS, "Returns a random password.").takes("[bits]"),
     sub("GETUSER", 3, ADMIN, NO_KEYS, "Returns the rules of a user.").takes("username"),
     sub("LIST", 2, ADMIN, NO_KEYS, "Returns each user as a line of the ACL file."),
-    sub("LOAD", 2, ADMIN, NO_KEYS, "Replaces the users with those of the ACL file."),
+    sub("LOAD", 2, ADMIN, NO_KEYS, "Applies the ACL file, and undoes ACL SETUSER and DELUSER."),
     sub("LOG", -2, ADMIN, NO_KEYS, "Returns or clears the recent denials and failed logins.").takes("[RESET | count]"),
     sub("SAVE", 2, ADMIN, NO_KEYS, "Writes the users to the ACL file."),
-    sub("SETUSER", -3, ADMIN, NO_KEYS, "Creates a user, or applies rules to one.").takes("username [rule ..]"),
+    sub("SETUSER", -3, ADMIN, NO_KEYS, "Creates a user, or applies rules to one, on all nodes.")
+        .takes("username [rule ..]"),
     sub("USERS", 2, ADMIN, NO_KEYS, "Returns the names of the users."),
     sub("WHOAMI", 2, NOSCRIPT, NO_KEYS, "Returns the user of this connection."),
     HELP,
@@ -231,7 +233,8 @@ pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     sub("DEL", 3, ADMIN, NO_KEYS, "Removes a bucket.").takes("prefix"),
     sub("GET", 3, ADMIN, NO_KEYS, "Returns the bucket that applies to the key with this name.").takes("name"),
     sub("LIST", 2, ADMIN, NO_KEYS, "Lists the buckets."),
-    sub("SET", -4, ADMIN, NO_KEYS, "Sets the options of the keys with a prefix, on all nodes.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED duration | CHECK function | R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms) .."),
+    sub("SET", -4, ADMIN, NO_KEYS, "Sets options of the keys with a prefix, on all nodes. The bucket keeps its others.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED duration | CHECK function | R n | W n | PR n | PW n | DW n | STRICT | SLOPPY | MONOTONIC | LOCALITY (ZONE | CLUSTER) | TIMEOUT ms) .."),
+    sub("UNSET", -4, ADMIN, NO_KEYS, "Removes options from a bucket.").takes("prefix (ONESLOT | CONDITIONAL | EVICTABLE | FEED | CHECK | R | W | PR | PW | DW | STRICT | SLOPPY | MONOTONIC | LOCALITY | TIMEOUT) .."),
     HELP,
 ];
 pub(crate) const DOT_CONFIG: &[Subcommand] = &[
@@ -242,25 +245,37 @@ pub(crate) const DOT_CONFIG: &[Subcommand] = &[
     HELP,
 ];
 pub(crate) const DOT_ACL: &[Subcommand] = &[
-    sub("DELUSER", -3, ADMIN, NO_KEYS, "Removes users on all nodes, also those of ACL files.").takes("username .."),
+    sub("DELUSER", -3, ADMIN, NO_KEYS, "As ACL DELUSER, but ACL LOAD does not undo it.").takes("username .."),
     sub("LIST", 2, ADMIN, NO_KEYS, "Returns this node's users, each with its source and the cluster's rules."),
-    sub("SETUSER", -3, ADMIN, NO_KEYS, "Creates or changes a user on all nodes, durably.").takes("username [rule ..]"),
+    sub("SETUSER", -3, ADMIN, NO_KEYS, "As ACL SETUSER, but ACL LOAD does not undo it.").takes("username [rule ..]"),
     sub("UNSET", -3, ADMIN, NO_KEYS, "Lets each node use its own definition of these users again.")
         .takes("username .."),
     HELP,
 ];
 pub(crate) const DOT_SLOTS: &[Subcommand] = &[
-    sub("DEFAULT", 2, ADMIN, NO_KEYS, "Keeps all keys in one slot until there are more nodes than replicas."),
+    sub("DEFAULT", 2, ADMIN, NO_KEYS, "Keeps all keys in one slot, as a new cluster does."),
     sub("GATHER", -3, ADMIN, NO_KEYS, "Moves keys into one slot.")
         .takes("[AUTOMATIC] (ALL | DATABASE database | PREFIX prefix ..) .."),
     sub("SIZES", 2, ADMIN, NO_KEYS, "Returns the size of each slot with gathered keys."),
-    sub("SPREAD", -3, ADMIN, NO_KEYS, "Moves gathered keys back to their own slots.")
-        .takes("(ALL | DATABASE database | PREFIX prefix ..) .."),
+    sub(
+        "SPREAD",
+        -2,
+        ADMIN,
+        NO_KEYS,
+        "Moves gathered keys to their own slots. By default: all that were not used together.",
+    )
+    .takes("[ALL | DATABASE database | PREFIX prefix ..] .."),
     sub("STATUS", 2, ADMIN, NO_KEYS, "Returns the rules and the last move."),
     HELP,
 ];
 pub(crate) const DOT_LOSS: &[Subcommand] = &[
-    sub("ACK", 2, ADMIN, NO_KEYS, "Acknowledges the losses, so that health is good again."),
+    sub(
+        "ACK",
+        2,
+        ADMIN,
+        NO_KEYS,
+        "Acknowledges the losses, so that the node serves keys and its health is good again.",
+    ),
     sub("LIST", 2, ADMIN, NO_KEYS, "Lists the losses."),
     HELP,
 ];

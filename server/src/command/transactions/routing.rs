@@ -11,7 +11,6 @@ use crate::command::procedures::transact;
 use crate::command::reach::{lasting_unnamed_keys, unnamed_keys};
 use crate::command::requests::{Fallback, OneSlotCall, RequestOptions, call_on_stored};
 use crate::command::slot_moves::has_nodes_for_move;
-use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, Handler, KeySpec, ONE_KEY};
 use crate::command::transactions::{cross_slot, selected_database};
 use crate::node::Node;
@@ -23,9 +22,9 @@ use crate::request::flow::Step;
 use crate::request::session::{Session, Watched};
 use crate::resp::Reply;
 
-/// The values of `cross-slot-transactions`, besides 1 for batches.
+/// The values of `cross-slot-transactions`, besides 2 for a gather.
 const REFUSE: u64 = 0;
-const GATHER: u64 = 2;
+const SPLIT: u64 = 1;
 
 /// Sends the commands of a transaction to the coordinator of their slot, or to that of each slot.
 pub(super) fn send(
@@ -66,7 +65,7 @@ pub(super) fn send(
     if node.records_needs() {
         let lasting = used_keys_if_spread(&commands, resolved, session.database, node);
         let is_guarded = has_script || !watched.is_empty();
-        if must_stay_together(lasting, is_guarded, resolved, session, node) {
+        if must_stay_together(lasting, is_guarded, session, node) {
             node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
         } else if !are_together {
             node.note_cross_slot(&keys);
@@ -113,37 +112,30 @@ enum AcrossSlots {
 /// Applies the setting `cross-slot`. A script may use any key, so its transaction tries to gather under every policy.
 fn plan_across_slots(need: &Need, names: &[Vec<u8>], has_script: bool, session: &Session, node: &Node) -> AcrossSlots {
     let policy = node.config.cross_slot.get();
-    if policy == REFUSE {
-        return if has_script { AcrossSlots::Gather } else { AcrossSlots::Refuse };
+    if policy == REFUSE && !has_script {
+        return AcrossSlots::Refuse;
+    }
+    if policy != SPLIT {
+        return AcrossSlots::Gather;
     }
     let spread = need | &node.need_of(names);
-    let wants_gather = policy == GATHER || has_script;
-    if wants_gather && may_gather(&spread, session, node) {
+    if has_script && may_gather(&spread, session, node) {
         AcrossSlots::GatherOrSplit(spread)
     } else {
         AcrossSlots::Split(spread)
     }
 }
 
-/// Returns whether the named keys of a transaction must stay in one slot when the cluster grows, and notes the unnamed ones that must.
+/// Returns whether the named keys of a transaction must stay in one slot when the keys spread, and notes the unnamed ones that must.
 /// `is_guarded` says that it has a script or watches keys.
-fn must_stay_together(
-    lasting: Used,
-    is_guarded: bool,
-    resolved: &[&Command],
-    session: &Session,
-    node: &Arc<Node>,
-) -> bool {
-    let policy = node.config.cross_slot.get();
-    let cannot_split = lasting.has_move || is_guarded || policy == REFUSE;
+fn must_stay_together(lasting: Used, is_guarded: bool, session: &Session, node: &Arc<Node>) -> bool {
+    let cannot_split = lasting.has_move || is_guarded || node.config.cross_slot.get() != SPLIT;
     if cannot_split {
         for set in lasting.need {
             node.note_need(&session.user, set);
         }
-        return true;
     }
-    // Any other works slot by slot. One that only reads is not worth keeping its keys on one core.
-    policy == GATHER && resolved.iter().any(|command| command.has(Flags::WRITE))
+    cannot_split
 }
 
 /// Returns whether a gather of these keys can succeed. Otherwise each transaction would wait for its failure.

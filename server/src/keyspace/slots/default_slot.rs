@@ -1,8 +1,6 @@
-//! The default slot: a cluster keeps all keys in one slot for as long as every node holds every key.
+//! The default slot: a cluster keeps all keys in one slot, and so has the order and atomicity of one Redis.
 //!
-//! Spreading keys over three nodes with three replicas gains only cores, and costs one order for all keys. So they are gathered
-//! when the second node joins, and spread when more nodes own data than there are replicas. Both are ordinary changes of the
-//! rules, by the automatic rule for all keys. `node/default_slot.rs` says when one is due.
+//! The keys of a single node are gathered when a second one joins, by the automatic rule for all keys. Only an operator ends that rule.
 
 use replica::Decisions;
 
@@ -12,7 +10,7 @@ pub(crate) const NAME: &[u8] = b"all-slot-policy";
 /// The way in which a cluster chooses between one slot and spread keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// Nobody has chosen. The store is of an earlier release, or was too large to gather.
+    /// Nobody has chosen. The store is of an earlier release, or has an application.
     #[default]
     Unset,
     /// It has the default slot.

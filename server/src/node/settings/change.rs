@@ -8,7 +8,7 @@ use replica::Locality;
 use crate::config::notify_flags::Flags;
 use crate::config::redis::{Meaning, meaning, refusal};
 use crate::config::units::boolean;
-use crate::config::{AppendFsync, EvictionPolicy, SavePoints, Setting, save, zones};
+use crate::config::{AppendFsync, EvictionPolicy, OutputLimits, SavePoints, Setting, output_limits, save, zones};
 use crate::node::Node;
 use crate::os::logging;
 
@@ -20,6 +20,16 @@ pub(crate) const LOG_LEVEL: &str = "log-level";
 /// Redis' name for it.
 pub(crate) const REDIS_LOG_LEVEL: &str = "loglevel";
 
+/// Refuses a quorum of more nodes than a key has owners.
+pub(crate) fn check_quorum(nodes: u64, replicas: u8) -> Result<(), String> {
+    if nodes > replicas.into() {
+        return Err(format!(
+            "a quorum of {nodes} can never be met by keys that have {replicas} owners (DOT.LAYOUT STAGE REPLICAS)"
+        ));
+    }
+    Ok(())
+}
+
 /// A new value for a setting.
 pub(crate) enum Change<'n> {
     Number(&'n Setting, u64),
@@ -28,6 +38,7 @@ pub(crate) enum Change<'n> {
     Locality(Locality),
     LogLevel(String),
     Schedule(SavePoints),
+    OutputLimits(OutputLimits),
     FileName(String),
     RdbTarget(Option<save::RdbTarget>),
     /// A setting of Redis that has no effect here.
@@ -48,6 +59,9 @@ impl<'n> Change<'n> {
             LOCALITY => zones::locality_named(value)
                 .map(Self::Locality)
                 .ok_or("argument(s) must be one of the following: cluster, zone".to_owned()),
+            output_limits::NAME => {
+                value.parse().map(|it: OutputLimits| Self::OutputLimits(it.or(node.clients.output_limits())))
+            }
             NOTIFY => value.parse().map(Self::Notifications),
             POLICY => EvictionPolicy::from_str(value, true).map(Self::Policy).map_err(|_| {
                 let names: Vec<String> = EvictionPolicy::value_variants().iter().map(|policy| policy.name()).collect();
@@ -76,7 +90,7 @@ impl<'n> Change<'n> {
                 Meaning::Flag(_, level) => logging::check_level(&level).map(Self::LogLevel),
                 _ => fixed(),
             },
-            "requirepass" => Err(refusal(name, "use ACL SETUSER default, or restart the node with --requirepass")),
+            "requirepass" => Err(refusal(name, "use ACL SETUSER default resetpass >PASSWORD, which changes all nodes")),
             _ if node.options.in_force.iter().any(|setting| setting.name == name) => fixed(),
             _ => match meaning(name, value)? {
                 Meaning::Ignored if name != "tls-auth-clients" => ignored(true, ""),
@@ -84,6 +98,16 @@ impl<'n> Change<'n> {
                 _ => fixed(),
             },
         })
+    }
+
+    /// Refuses a value that does not fit the cluster as it is now.
+    pub(crate) fn checked(self, node: &Node) -> Result<Self, String> {
+        if let Self::Number(setting, nodes) = &self
+            && matches!(setting.name, "read-quorum" | "write-quorum")
+        {
+            check_quorum(*nodes, node.view().members.replicas())?;
+        }
+        Ok(self)
     }
 
     /// Returns the setting's name and the value, as [`Node::changeable_settings`] would have them.
@@ -94,6 +118,7 @@ impl<'n> Change<'n> {
             Self::Policy(policy) => (POLICY, policy.name()),
             Self::Locality(locality) => (LOCALITY, zones::name_of(*locality).to_owned()),
             Self::LogLevel(level) => (LOG_LEVEL, level.clone()),
+            Self::OutputLimits(limits) => (output_limits::NAME, limits.to_string()),
             Self::Schedule(points) => ("save", points.to_string()),
             Self::FileName(name) => ("dbfilename", name.clone()),
             Self::RdbTarget(target) => ("rdb-target", target.map(|target| target.to_string()).unwrap_or_default()),
@@ -109,6 +134,7 @@ impl<'n> Change<'n> {
             Self::Policy(policy) => node.config.set_eviction(policy),
             Self::Locality(locality) => node.config.set_locality(locality),
             Self::LogLevel(level) => logging::set_level(&level),
+            Self::OutputLimits(limits) => node.clients.set_output_limits(limits),
             Self::Schedule(points) => node.snapshots.send_modify(|state| state.schedule = points),
             Self::FileName(name) => node.snapshots.send_modify(|state| state.file_name = name),
             Self::RdbTarget(target) => node.snapshots.send_modify(|state| state.target = target),
@@ -125,6 +151,7 @@ impl Node {
             (LOCALITY, zones::name_of(self.config.locality()).to_owned()),
             (POLICY, self.config.eviction().name()),
             (NOTIFY, self.notifications.flags().to_string()),
+            (output_limits::NAME, self.clients.output_limits().to_string()),
             ("dbfilename", snapshots.file_name),
             ("rdb-target", snapshots.target.map(|target| target.to_string()).unwrap_or_default()),
             ("save", snapshots.schedule.to_string()),
@@ -132,6 +159,21 @@ impl Node {
         values.extend(logging::level().map(|level| (LOG_LEVEL, level)));
         values.extend(self.config.all().map(|setting| (setting.name, setting.to_string())));
         values
+    }
+
+    /// Describes a setting or a bucket whose quorum is larger than this number of replicas.
+    pub(crate) fn impossible_quorum(&self, replicas: u8) -> Option<String> {
+        for setting in [&self.config.read_quorum, &self.config.write_quorum] {
+            if let Err(why) = check_quorum(setting.get(), replicas) {
+                return Some(format!("{}: {why}", setting.name));
+            }
+        }
+        for bucket in self.buckets.all().iter() {
+            if let Err(why) = check_quorum(bucket.quorums.largest().into(), replicas) {
+                return Some(format!("the bucket \"{}\": {why}", bucket.prefix.escape_ascii()));
+            }
+        }
+        None
     }
 
     /// Updates what keeps a copy of a setting, or sleeps until one changes.

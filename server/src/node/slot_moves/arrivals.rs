@@ -66,12 +66,13 @@ impl Arrivals {
         inner.period == period && inner.arrived.contains(&xxh3_128(name))
     }
 
-    pub(crate) fn add(&self, period: Period, names: &[Vec<u8>]) {
+    /// Adds keys that a search has found at home, unless the period or the reachable nodes have changed since it began.
+    pub(crate) fn add(&self, period: Period, roster: &Roster, names: &[Vec<u8>]) {
         let mut inner = self.lock();
         if inner.arrived.len() > MAX_KEYS {
             inner.arrived.clear();
         }
-        if inner.period == period {
+        if inner.period == period && inner.roster.as_ref() == Some(roster) {
             inner.arrived.extend(names.iter().map(|name| xxh3_128(name)));
         }
     }

@@ -41,6 +41,7 @@ pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<No
             let (mut session, messages) = Session::new(&node, "rdb-file:0".to_owned(), String::new());
             session.user = User::internal();
             session.is_authenticated = true;
+            session.client.set_login(None);
             session.touches_keys = false;
             session.is_for_rdb_file = true;
             session.client.spare(true);

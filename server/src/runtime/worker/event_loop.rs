@@ -290,6 +290,7 @@ impl WorkerRef {
                 if worker.ticks.is_multiple_of(10 * TICKS_PER_SECOND) {
                     worker.node.absent_watches.expire(worker.node.now_ms());
                 }
+                worker.node.clients.close_slow_readers();
                 worker.node.clients.close_idle(worker.node.config.idle_s.get());
                 while worker.node.clients.evict_if_over(worker.node.config.clients_limit_bytes()) {
                     worker.node.stats.count_evicted_client();
@@ -313,6 +314,7 @@ impl WorkerRef {
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node, share) });
             core.set_only_partition(worker.node.slots.only_partition());
             core.set_waiting_limit(waiting_limit_bytes(&worker.node, share));
+            core.set_exporting_partitions(worker.node.slots.exporting_partitions());
             core.set_late_nodes(worker.node.slot_moves.strays.late_nodes().iter().copied());
             disk.limit_memory(core, cache_bytes(&worker.node, share));
             disk.are_partitions_moving = worker.node.membership.bootstrap.is_under_way();
@@ -323,7 +325,8 @@ impl WorkerRef {
         let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;
         worker.node.activity.note_progress();
-        if !core.has_long_work() {
+        // The requests that wait behind large writes get more time, as they do behind a job.
+        if !core.has_long_work() && !worker.node.large_writes(worker.index).are_too_many() {
             worker.node.activity.note_free(worker.index, Instant::now());
         }
         worker.node.memory.note(worker.index, core.usage());

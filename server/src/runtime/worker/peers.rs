@@ -12,6 +12,7 @@ use crate::peer::transit::TransitDelay;
 use crate::request::call::names_of;
 use crate::resp::Reply;
 use crate::runtime::worker::{Deferred, TURN_MESSAGES, Worker};
+use crate::storage::losses::LOSS_NOT_ACCEPTED;
 
 /// A message with more changes or cells takes over 10 ms to encode.
 const LARGE_PARTS: usize = 32_768;
@@ -68,6 +69,11 @@ impl Worker {
         let Request { partition, operation, .. } = request;
         let failure = match self.excess_backlog() {
             _ if self.node.slots.refuses(request, names_of) => Failure::NotAnOwner,
+            _ if self.node.storage.losses.awaits_operator()
+                && matches!(operation, Operation::Read(_) | Operation::Write(_)) =>
+            {
+                Failure::Application(LOSS_NOT_ACCEPTED.into())
+            }
             _ if !matches!(operation, Operation::Write(_)) => return false,
             _ if delay.may_have_timed_out => {
                 self.node.peers.counters.dropped_late.add(1);
@@ -120,7 +126,8 @@ impl Worker {
         let node = Arc::clone(&self.node);
         let mut items = bundle.items();
         loop {
-            let admits_reads = !self.must_defer();
+            let admits_reads = !self.must_defer() && !node.storage.losses.awaits_operator();
+            let large_writes = node.large_writes(self.index);
             let admits_writes =
                 !arrival.delay.may_have_timed_out && self.excess_backlog().is_none() && node.out_of_memory().is_none();
             let tracks_access = node.tracks_access();
@@ -128,6 +135,7 @@ impl Worker {
                 let key = Namespace::split(stored).1;
                 let is_admitted = admits_reads
                     && (admits_writes || !is_write)
+                    && !large_writes.are_too_many()
                     && !node.slots.refuses_key(partition, stored, is_write);
                 if is_admitted && tracks_access {
                     node.touch([key]);

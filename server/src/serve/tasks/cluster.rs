@@ -26,6 +26,8 @@ pub(super) async fn send_heartbeats(task: Task) {
                 cluster.tick(now, out);
             }
         });
+        task.node.close_to_peers_without_proofs();
+        task.node.declare_silent_members();
         task.finish_round(None);
     }
 }

@@ -194,7 +194,7 @@ async fn gather_needs(node: &Arc<Node>) {
         let is_first_of_all = roster.has_majority() && roster.alive.first() == Some(&node.id);
         let is_due = is_first_of_all && roster.members.len() > 1 && Instant::now() >= retry_at;
         // The record must last until the keys spread.
-        let is_kept = node.slots.are_one() || node.next_default_move().is_some();
+        let is_kept = node.slots.are_one();
         let has_keys_to_gather = !is_kept && !need.is_empty();
         if is_due && has_keys_to_gather && node.objection_to(&need).is_none() {
             match gather(&need, &User::internal(), Namespace::default(), node).await {

@@ -6,6 +6,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED_KEY, display_key, key_of};
 use crate::error::Error;
+use crate::keyspace::buckets;
 use crate::tools::client::{
     Argv, Client, MAX_ATTEMPTS, RETRY_DELAY, argv, bytes, field, is_transient_error, items, named, number,
 };
@@ -277,6 +278,12 @@ impl Sink for ServerSink {
             if command[0] == b"FUNCTION" {
                 command.retain(|word| word != b"REPLACE");
             }
+        }
+        if command[0] == b"DOT.BUCKET" && command.len() > 2 && self.has_bucket(&command[2])? {
+            let mut unset: Argv = vec![command[0].clone(), b"UNSET".to_vec(), command[2].clone()];
+            let names = buckets::OPTIONS.split(' ').map(|name| name.as_bytes().to_vec());
+            unset.extend(names.filter(|name| !command[3..].contains(name)));
+            self.client.call(&unset)?;
         }
         match self.client.call(&command) {
             Err(Error::Answer { why, .. }) if why.ends_with("already exists") => {}

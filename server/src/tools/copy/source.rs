@@ -154,10 +154,11 @@ impl<'c> Source<'c> {
                 command.push(bytes(name).to_vec());
                 command.extend((!is_switch).then(|| text(value).into_bytes()));
             }
-            Some(command)
+            // `DOT.BUCKET UNSET` may have left it no option.
+            (command.len() > 3).then_some(command)
         });
         // The narrower rules come first, because a rule is not added beneath a wider one.
-        // The default slot belongs to the size of a cluster. Only the rules that would outlast it belong to the data.
+        // The default slot belongs to a cluster. Only the rules that would outlast it belong to the data.
         let has_default_slot = matches!(named(&answers[2], "stays-together"), Some(OwnedFrame::Array(_)));
         let rules = items_in(&answers[2], if has_default_slot { "stays-together" } else { "gathered" })
             .iter()

@@ -43,8 +43,7 @@ pub(super) fn check(reports: &[NodeReport], findings: &mut Findings) {
             None => continue,
         };
         are_equal = false;
-        findings
-            .warn(format!("the user {name:?} {difference}: use DOT.ACL SETUSER, or give every node the same ACL file"));
+        findings.warn(format!("the user {name:?} {difference}: use ACL SETUSER, or give every node the same ACL file"));
     }
     if are_equal {
         findings.ok("every reachable member has the same users");

@@ -15,7 +15,7 @@ pub(super) fn or_nil(value: Option<impl ToString>) -> Reply {
     value.map_or(one("nil"), one)
 }
 
-fn flag(is_so: bool) -> Reply {
+pub(super) fn flag(is_so: bool) -> Reply {
     one(u8::from(is_so))
 }
 
@@ -343,22 +343,6 @@ impl Side<'_> {
             }
             _ => panic!("{words:?} is not specified"),
         }
-    }
-
-    /// A sketch is the text of its elements, which are one letter each. Its siblings count together.
-    fn sketch(&mut self, words: &[&str]) -> Reply {
-        let siblings = |key| self.siblings(key, Type::String, "");
-        let elements = |key| siblings(key).iter().flat_map(|it| it.text.clone().into_bytes()).collect::<BTreeSet<u8>>();
-        let (key, before) = (words[1], elements(words[1]));
-        let after: BTreeSet<u8> = match *words {
-            ["PFADD", _, element] => before.iter().copied().chain(element.bytes()).collect(),
-            ["PFMERGE", _, other] => &before | &elements(other),
-            _ => return one(before.len()),
-        };
-        if after != before || words[0] == "PFMERGE" || siblings(key).len() > 1 {
-            self.edit(key, &after.iter().copied().map(char::from).collect::<String>(), true);
-        }
-        if words[0] == "PFADD" { flag(after != before) } else { one("OK") }
     }
 
     fn hash(&mut self, words: &[&str]) -> Reply {

@@ -199,6 +199,9 @@ impl Side<'_> {
         let mut data = live.iter().filter(|fact| fact.of < Type::Group).peekable();
         if data.peek().is_some() && data.all(|it| has_expired(it, &live, now_ms)) && remembered_ms(&live).is_none() {
             self.replace(live.iter().filter(|fact| matches!(fact.what, Content::OfField(_))).cloned());
+            if live.iter().any(|fact| fact.of == Type::String) {
+                self.replace(live.iter().filter(|fact| fact.of == Type::Group).cloned());
+            }
         }
         if key_ttl(&live).is_some_and(|ms| ms <= now_ms) {
             self.end_key_ttls(key);

@@ -37,7 +37,7 @@ fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
 #[ignore = "long: needs an optimized server"]
 fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with() {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = crate::support::three_nodes_with(data.path(), &["--auto-slots", "0"]);
+    let nodes = crate::support::three_nodes_with(data.path(), &["--auto-slots", "0", "--cross-slot-transactions", "1"]);
     let mut client = nodes[0].client();
     for command in ["SUBSCRIBE ch", "MONITOR", "DOT.SCRUB"] {
         let said = client.run_pipeline(&["MULTI", command, "SET k v", "EXEC"]);

@@ -24,7 +24,7 @@ fn transaction_of_one_key_scripts_runs_slot_by_slot_on_four_nodes() {
     let data = tempfile::tempdir().unwrap();
     let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--spread-keys"]);
     let mut client = nodes[0].client();
-    client.run("SELECT 3");
+    client.run_all("SELECT 3; CONFIG SET cross-slot-transactions 1");
     assert_eq!(pipeline_of_scripts(&mut client, "limit", "EXEC"), "1 1 2 1 2 1");
     assert_eq!(client.run("GET limit:user:ann"), "2");
 
@@ -46,6 +46,7 @@ fn transaction_of_one_key_scripts_gathers_its_keys_if_it_can_and_runs_in_any_cas
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_spread_nodes(data.path());
     let mut admin = a.client();
+    admin.run("CONFIG SET cross-slot-transactions 1");
     assert_eq!(pipeline_of_scripts(&mut admin, "free", "EXEC"), "1 1 2 1 2 1");
     assert!(is_gathered(&a, "free"));
     let assert_split = |client: &mut Client, prefix: &str| {

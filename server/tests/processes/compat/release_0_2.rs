@@ -76,7 +76,7 @@ pub(super) fn check_all(data: &Path) {
         }
     }
     check_replicas(&data.join("device"));
-    check_both(&mut cluster(current(), data)[0].client());
+    check_both(&mut super::reopened_cluster(data)[0].client());
     let restored = in_memory(&[]);
     stdout_of(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
     check_both(&mut restored.client());

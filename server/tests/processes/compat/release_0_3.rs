@@ -107,7 +107,7 @@ fn keys_that_were_stranded_by_a_restored_node_come_home_after_the_upgrade() {
     a.kill();
     b.kill();
 
-    a = start(current(), "a", None);
+    a = serve(current(), &data.path().join("a"), &["--join", &crate::support::free_address()]);
     let _b = start(current(), "copy", Some(&a));
     a.client().until("MGET order:1 order:n", |values| values == "paid\n11");
 }

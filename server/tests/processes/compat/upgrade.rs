@@ -1,11 +1,15 @@
-//! A rolling upgrade from each earlier release, while clients write through every node.
+//! A rolling upgrade from 0.6.0, while clients write through every node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::{Release, current, released, serve, stop};
-use crate::support::{Client, Process, dotted, error_of, three_free_ports, until_synced};
+use super::{Release, current, serve, stop};
+use crate::support::{Client, Process, free_address, logged_in, three_free_ports, until_synced};
+
+fn previous() -> PathBuf {
+    Release::V0_6.program("dotted")
+}
 
 /// The writes of one client: a string, a member, an element, a script's field and an increment for each number.
 fn commands(port: u16, n: usize) -> [Vec<String>; 5] {
@@ -54,36 +58,7 @@ impl Drop for StopOnDrop<'_> {
 
 #[test]
 #[ignore = "releases: needs their builds"]
-fn a_rolling_upgrade_from_0_1_loses_no_acknowledged_write() {
-    upgrade_under_load(Release::V0_1);
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn a_rolling_upgrade_from_0_2_loses_no_acknowledged_write() {
-    upgrade_under_load(Release::V0_2);
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn a_rolling_upgrade_from_0_3_loses_no_acknowledged_write() {
-    upgrade_under_load(Release::V0_3);
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn a_rolling_upgrade_from_0_4_loses_no_acknowledged_write() {
-    upgrade_under_load(Release::V0_4);
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn a_rolling_upgrade_from_0_5_loses_no_acknowledged_write() {
-    upgrade_under_load(Release::V0_5);
-}
-
-#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
-fn upgrade_under_load(release: Release) {
+fn rolling_upgrade_loses_no_acknowledged_write() {
     let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
     let start = |binary: &Path, port: u16| {
         let (listen, join) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", first + 10_000));
@@ -91,9 +66,10 @@ fn upgrade_under_load(release: Release) {
         serve(binary, &data.path().join(port.to_string()), &flags[..if port == first { 2 } else { 4 }])
     };
     let ports = [first, first + 1, first + 2];
-    let mut nodes = ports.map(|port| start(&release.program("dotted"), port));
+    let mut nodes = ports.map(|port| start(&previous(), port));
     until_synced(&nodes.each_ref());
-    let (progress, is_over, long) = (ports.map(|_| AtomicUsize::new(0)), AtomicBool::new(false), "m".repeat(100_000));
+    let progress = ports.map(|_| AtomicUsize::new(0));
+    let is_over = AtomicBool::new(false);
     let written = std::thread::scope(|scope| {
         let (progress, is_over, over) = (&progress, &is_over, StopOnDrop(&is_over));
         let clients = [0, 1, 2].map(|at| scope.spawn(move || write_through(ports[at], &progress[at], is_over)));
@@ -107,20 +83,6 @@ fn upgrade_under_load(release: Release) {
         };
         for at in 0..3 {
             until_all_have_written(&nodes);
-            if at > 0 && release == Release::V0_1 {
-                let reply = nodes[0].client().call(&["SADD", "long", &long]);
-                assert!(reply.ends_with("upgrade it first"), "{reply}");
-                let backup = data.path().join("backup");
-                let why = error_of(&dotted(&[
-                    "backup",
-                    backup.to_str().unwrap(),
-                    "--node",
-                    &nodes[0].address,
-                    "--matching",
-                    "count:*",
-                ]));
-                assert!(backup.exists() && why.contains("--accept-losses"), "{why}");
-            }
             stop(&mut nodes[at]);
             nodes[at] = start(current(), ports[at]);
         }
@@ -145,88 +107,39 @@ fn upgrade_under_load(release: Release) {
             assert!((acknowledged.len()..=*tried).contains(&count), "{count} of {} to {tried}", acknowledged.len());
         }
     }
-    assert_eq!(nodes[0].client().call(&["SADD", "long", &long]), "1");
-    assert_eq!(nodes[0].client().info("one_slot"), "0", "an upgrade moves no key");
+    assert_eq!(nodes[0].client().info("one_slot"), "1", "an upgrade moves no key");
 }
 
 #[test]
 #[ignore = "releases: needs their builds"]
-fn ttl_set_by_this_release_survives_an_append_on_0_1() {
-    let data = tempfile::tempdir().unwrap();
-    let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
-    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_synced(&[&old, &new]);
-    let (mut at_old, mut at_new) = (old.client(), new.client());
-    (0..30).for_each(|n| assert_eq!(at_new.run(&format!("SET k{n} v EXAT 4102444800")), "OK"));
-    at_old.run("DOT.FAULT CUT old");
-    at_old.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
-    (0..30).for_each(|n| assert_eq!(at_old.run(&format!("APPEND k{n} x")), "2"));
-    at_old.run("DOT.FAULT HEAL");
-    at_new.run("DOT.FAULT HEAL");
-    until_synced(&[&old, &new]);
-    (0..30).for_each(|n| assert_eq!(at_new.run(&format!("EXPIRETIME k{n}")), "4102444800"));
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn features_that_0_1_cannot_store_are_refused_while_it_is_a_member() {
-    let data = tempfile::tempdir().unwrap();
-    let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
-    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_synced(&[&old, &new]);
-    let (mut at_old, mut at_new) = (old.client(), new.client());
-    for n in 0..30 {
-        assert_eq!(at_new.run_all(&format!("XADD x{n} 1-1 f v; XADD x{n} MAXLEN 1 2-1 f v; XLEN x{n}")), "1-1; 2-1; 1");
-        assert_eq!(at_old.run(&format!("XLEN x{n}")), "1");
-        for command in [format!("XSETID x{n} 5-1"), format!("HSETEX h{n} EX 9 FIELDS 1 f v"), format!("MOVE x{n} 1")] {
-            assert!(at_new.run(&command).starts_with("ERR "), "{command}");
+fn cluster_with_a_password_is_closed_to_0_6_once_its_last_node_is_upgraded() {
+    let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
+    let seed = format!("127.0.0.1:{}", first + 10_000);
+    let start = |binary: &Path, port: u16| {
+        let listen = format!("127.0.0.1:{port}");
+        let flags = ["--requirepass", "secret", "--unprotected", "--listen", &listen, "--join", &seed];
+        serve(binary, &data.path().join(port.to_string()), &flags[..if port == first { 5 } else { 7 }])
+    };
+    let ports = [first, first + 1, first + 2];
+    let mut nodes = ports.map(|port| start(&previous(), port));
+    let until_all_take_a_write = |nodes: &[Process; 3]| {
+        for node in nodes {
+            logged_in(node, "default").until("DOT.WITH PW 3 SET k v", |reply| reply == "OK");
         }
+    };
+    until_all_take_a_write(&nodes);
+    assert_eq!(logged_in(&nodes[0], "default").run("DOT.ACL SETUSER app on >secret ~* +@all"), "OK");
+    for at in 0..3 {
+        stop(&mut nodes[at]);
+        nodes[at] = start(current(), ports[at]);
+        until_all_take_a_write(&nodes);
+        assert_eq!(logged_in(&nodes[at], "default").run(&format!("DOT.ACL SETUSER user{at} on >secret")), "OK");
+        nodes.iter().for_each(|node| _ = logged_in(node, &format!("user{at}")));
     }
-    for command in ["SELECT 1", "DOT.BUCKET SET jobs: ONESLOT"] {
-        assert!(at_new.run(command).ends_with("upgrade it first"), "{command}");
-    }
-    assert_eq!(at_new.run_all("DBSIZE; FLUSHDB; DBSIZE"), "30; OK; 0");
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_2() {
-    check_mixed_reads(Release::V0_2);
-}
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_3() {
-    check_mixed_reads(Release::V0_3);
-}
-
-#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
-fn check_mixed_reads(release: Release) {
-    let data = tempfile::tempdir().unwrap();
-    let old = serve(&release.program("dotted"), &data.path().join("old"), &["--name", "old"]);
-    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_synced(&[&old, &new]);
-    let mut clients = [old.client(), new.client()];
-    clients.iter_mut().for_each(|client| assert_eq!(client.run_all("SELECT 2; DOT.WITH W 2"), "OK; OK"));
-    for n in 0..30 {
-        let writes = format!(
-            "HINCRBY h{n} kept 1; HEXPIREAT h{n} 4102444800 FIELDS 1 kept; HINCRBY h{n} kept 1; \
-             HSETEX h{n} PX 1 FIELDS 1 renewed 5; JSON.SET j{n} $ [1]; HINCRBY h{n} renewed 1"
-        );
-        let (before, last) = writes.rsplit_once("; ").unwrap();
-        clients[n % 2].run_all(before);
-        std::thread::sleep(Duration::from_millis(5));
-        assert_eq!(clients[n % 2].run(last), "1");
-    }
-    // Each node coordinates every key once it is alone.
-    for (client, name) in clients.iter_mut().zip(["old", "new"]) {
-        client.run(&format!("DOT.FAULT CUT {name}"));
-        client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
-        for n in 0..30 {
-            let reads = format!("HGETALL h{n}; HEXPIRETIME h{n} FIELDS 2 kept renewed; JSON.GET j{n}");
-            assert_eq!(client.run_all(&reads), "kept 2 renewed 1; 4102444800 -1; [1]", "at {name}");
-        }
-    }
+    let mut stranger = std::process::Command::new(previous());
+    stranger.args(["serve", "--in-memory", "--listen", &free_address(), "--join", &seed]);
+    assert!(Process::run(stranger).is_err());
+    assert_eq!(logged_in(&nodes[2], "app").info("members"), "3");
 }
 
 #[test]

@@ -160,7 +160,10 @@ fn command_on_several_slots_keeps_its_place_in_a_transaction_and_in_a_pipeline()
         ("JSON.SET a $ 1; JSON.SET b $ 2".to_owned(), "JSON.MGET a b $"),
     ];
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes_with(data.path(), &["--auto-slots", "0", "--timeout-ms", "15000"]);
+    let nodes = three_nodes_with(
+        data.path(),
+        &["--auto-slots", "0", "--cross-slot-transactions", "1", "--timeout-ms", "15000"],
+    );
     let single = in_memory(&["--workers", "2"]);
     for mut client in [nodes[0].client(), single.client()] {
         for (setup, command) in

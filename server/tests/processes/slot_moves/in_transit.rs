@@ -1,9 +1,13 @@
 //! Commands while keys are in transit. Slow links keep a move from ending.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use super::{cut_off, fill};
-use crate::support::{Client, Process, request, three_nodes_with, three_spread_nodes, until_synced, values_of};
+use crate::support::{
+    Client, Process, chained_nodes, request, three_nodes_with, three_spread_nodes, until_synced, values_of,
+};
 
 const KEYS: usize = 4_000;
 
@@ -133,4 +137,39 @@ fn move_in_a_full_cache_evicts_nothing() {
         crate::device_sync::until(|| node.client().info("used_memory").parse::<u64>().unwrap() < limit);
         assert_eq!(node.client().info("evicted_keys"), "0");
     }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn document_in_transit_is_never_absent_at_a_node_that_is_cut_off_and_healed() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = chained_nodes(data.path(), ["a", "b", "c", "d", "e"], |_| Vec::new());
+    let documents = |command: &str| -> Vec<Vec<String>> {
+        (0..KEYS).map(|n| command.replace('#', &n.to_string()).split(' ').map(str::to_owned).collect()).collect()
+    };
+    nodes[0].client().pipeline(&documents("JSON.SET k:# $ [1]"));
+    let _driver = begin("SPREAD ALL", &nodes);
+    cut_off(&nodes[4], "e", &nodes[0]);
+    let reads = documents("JSON.GET k:#");
+    let is_over = AtomicBool::new(false);
+    let read_all = |first: usize| {
+        let mut client = nodes[4].client();
+        client.run("READONLY");
+        let replies = reads.iter().skip(first).step_by(16).cycle().map(|read| client.call(read));
+        let is_right = |reply: &str| reply == "[1]" || reply.starts_with("TRYAGAIN") || reply.starts_with("NOQUORUM");
+        replies.take_while(|_| !is_over.load(Relaxed)).find(|reply| !is_right(reply))
+    };
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = (0..16).map(|first| scope.spawn(move || read_all(first))).collect();
+        for fault in ["HEAL", "CUT e"].repeat(4).into_iter().chain(["HEAL"]) {
+            for node in &nodes {
+                node.client().run_all(&format!("DOT.FAULT {fault}; DOT.FAULT DELAY 20"));
+            }
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        is_over.store(true, Relaxed);
+        for reader in readers {
+            assert_eq!(reader.join().unwrap(), None);
+        }
+    });
 }

@@ -1,7 +1,8 @@
 //! The `dotted` program, as a node and as a tool.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -13,6 +14,9 @@ use crate::resp_client::{Client, TIMEOUT};
 pub(crate) const LONG_TIMEOUT_MS: &str = "20000";
 /// The lines of a node's log that a failed test shows.
 const SHOWN_LOG_LINES: usize = 30;
+
+/// The last address of each data directory. Without seeds, a member starts only there.
+static ADDRESSES: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
 
 /// The program under test: the one that `TESTED_PROGRAM` names, or else that of this build.
 pub(crate) fn dotted_path() -> &'static str {
@@ -29,7 +33,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// `dotted serve` on free ports.
+    /// `dotted serve` on free ports. A restart without seeds keeps them.
     pub(crate) fn serve(data: &Path, more: &[&str]) -> Self {
         Self::try_serve(data, more).unwrap_or_else(|output| panic!("the node did not start: {output}"))
     }
@@ -45,9 +49,14 @@ impl Process {
         command.env("DOTTED_TIMEOUT_MS", LONG_TIMEOUT_MS);
         command.args(["serve", "--faults", "--data"]).arg(data).args(more).envs(environment.iter().copied());
         if !more.contains(&"--listen") {
-            command.args(["--listen", &free_address()]);
+            let last = ADDRESSES.lock().expect("nobody panics with it").get(data).cloned();
+            command.args(["--listen", &last.filter(|_| !more.contains(&"--join")).unwrap_or_else(free_address)]);
         }
-        Self::run(command)
+        let node = Self::run(command)?;
+        if !more.contains(&"--in-memory") {
+            ADDRESSES.lock().expect("nobody panics with it").insert(data.to_owned(), node.address.clone());
+        }
+        Ok(node)
     }
 
     /// A command that ends in `dotted serve`; what it printed, if that did not start.

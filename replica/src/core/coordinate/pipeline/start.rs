@@ -46,6 +46,8 @@ enum Reason {
     Session,
     /// This copy does not cover the clocks of a read quorum yet.
     ReadBarrier,
+    /// Earlier large writes are still on their way to the disk and the peers.
+    LargeWrites,
     /// This node may have been bypassed, which the answer to a ping will tell.
     Ping,
     /// The other owners have not handed the partition over yet.
@@ -242,6 +244,9 @@ impl Coordinator<'_> {
 
     #[inline]
     fn decide_write(&mut self, turn: &mut TurnState<'_>, view: &View, task: Task, next: &mut Unstarted) -> Decision {
+        if self.local.large_writes.are_too_many() {
+            return Decision::Wait(Reason::LargeWrites);
+        }
         if self.awaits_ping(view, task.origin, &next.request) {
             return Decision::Wait(Reason::Ping);
         }

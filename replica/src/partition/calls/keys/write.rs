@@ -206,4 +206,12 @@ impl Keys<'_, '_> {
         let delta_bytes = self.pending_write.delta.as_ref().map_or(0, |delta| delta.changes.len());
         self.memory_meter.check(delta_bytes.max(self.txn.put_bytes()))
     }
+
+    /// Returns about how many bytes the call's writes so far take, on disk and in their delta.
+    #[inline]
+    #[must_use]
+    pub fn written_bytes(&self) -> usize {
+        let packed_bytes = self.pending_write.delta.as_ref().map_or(0, |delta| delta.changes.len());
+        packed_bytes.max(self.delta_bytes).max(self.txn.put_bytes())
+    }
 }

@@ -50,6 +50,27 @@ impl Sketch {
         Some(Self { murmur, xxh3 })
     }
 
+    /// Returns the union of those values that are sketches.
+    pub(super) fn union<'v>(values: impl IntoIterator<Item = &'v [u8]>) -> Self {
+        let mut all = Self::new(Hashes::Murmur);
+        for one in values.into_iter().filter_map(Self::parse) {
+            all.join(&one);
+        }
+        all
+    }
+
+    /// Returns a sketch of these elements, with the hash functions of this one.
+    pub(super) fn of_elements<'e>(&self, elements: impl Iterator<Item = &'e [u8]>) -> Self {
+        let mut sketch = Self {
+            murmur: self.murmur.as_ref().map(|_| Hll::default()),
+            xxh3: self.xxh3.as_ref().map(|_| Hll::default()),
+        };
+        for element in elements {
+            sketch.add(element);
+        }
+        sketch
+    }
+
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         // Writing into memory does not fail for such types.
         match (&self.murmur, &self.xxh3) {

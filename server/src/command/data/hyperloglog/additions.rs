@@ -1,0 +1,132 @@
+//! Keeps a `PFADD` from undoing a concurrent removal of its key.
+//!
+//! A `PFADD` writes the whole sketch, so that survives a removal which has not seen it. In a cluster the key therefore has a note,
+//! whose siblings a removal takes as far as it has seen them:
+//!
+//! - The *anchor* is written once, and names a generation of the key.
+//! - An *addition* has the registers of one command, its generation, and the hash of the sketch that resulted. It is dropped once
+//!   no removal can be concurrent with it.
+//!
+//! If a sketch has outlived its anchor, only the additions that are left count. The next write stores that result.
+
+use crdt::reading;
+use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Observed, Write};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::command::data::hyperloglog::sketch::Sketch;
+
+pub(crate) const NOTE: &[u8] = b"h";
+
+/// Beyond either limit a new addition absorbs the last. A removal that has seen only that one then leaves its elements too.
+const MAX_ADDITIONS: usize = 8;
+const MAX_BYTES: usize = 4 * 1024;
+
+#[derive(Serialize, Deserialize)]
+enum Sibling {
+    Anchor { generation: u64 },
+    Addition(Addition),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Addition {
+    generation: u64,
+    result_hash: u64,
+    registers: ByteString,
+}
+
+pub(super) fn cell() -> CellId {
+    CellId { kind: CellKind::Note, name: NOTE.to_vec() }
+}
+
+/// The note of a key.
+#[derive(Default)]
+pub(super) struct Additions {
+    anchors: Vec<u64>,
+    /// The latest first.
+    all: Vec<(Dot, Addition)>,
+}
+
+impl Additions {
+    pub(super) fn of(found: &Found) -> Self {
+        let mut additions = Self::default();
+        for sibling in found.cell(&cell()).map(|cell| reading::siblings(&cell.live)).unwrap_or_default() {
+            match postcard::from_bytes(&sibling.value) {
+                Ok(Sibling::Anchor { generation }) => additions.anchors.push(generation),
+                Ok(Sibling::Addition(addition)) => additions.all.push((*sibling.dot, addition)),
+                // It is of a later release.
+                Err(_) => {}
+            }
+        }
+        additions
+    }
+
+    fn is_orphan(&self, addition: &Addition) -> bool {
+        !self.anchors.contains(&addition.generation)
+    }
+
+    /// Returns whether the key was removed beside an addition.
+    pub(super) fn has_orphans(&self) -> bool {
+        self.all.iter().any(|(_, addition)| self.is_orphan(addition))
+    }
+
+    /// Returns the sketches that count, given the siblings of the key's value.
+    pub(super) fn surviving(&self, siblings: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        if !self.has_orphans() {
+            return siblings;
+        }
+        let mut surviving = Vec::new();
+        for sibling in siblings {
+            let hash = xxh3_64(&sibling);
+            let writers: Vec<&Addition> =
+                self.all.iter().map(|(_, it)| it).filter(|it| it.result_hash == hash).collect();
+            if writers.is_empty() || !writers.iter().all(|writer| self.is_orphan(writer)) {
+                surviving.push(sibling);
+                continue;
+            }
+            // The side that has not seen the removal may have united several generations.
+            let orphans = self.all.iter().filter(|(_, addition)| self.is_orphan(addition));
+            surviving.extend(orphans.map(|(_, addition)| addition.registers.0.clone()));
+        }
+        surviving
+    }
+
+    /// Records that a write has added these registers, and has left a sketch with this hash.
+    pub(super) fn record(
+        &self,
+        mut added: Sketch,
+        result_hash: u64,
+        key: &[u8],
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<(), Failure> {
+        let mut replaced = Observed::default();
+        let mut kept = Vec::new();
+        for (dot, addition) in &self.all {
+            if self.is_orphan(addition) || keys.is_settled(dot) {
+                replaced.context.insert(*dot);
+            } else {
+                kept.push((dot, &addition.registers.0));
+            }
+        }
+        let kept_bytes: usize = kept.iter().map(|(_, registers)| registers.len()).sum();
+        if let Some((dot, registers)) = kept.first()
+            && (kept.len() >= MAX_ADDITIONS || kept_bytes > MAX_BYTES)
+        {
+            replaced.context.insert(**dot);
+            added.join(&Sketch::union([&registers[..]]));
+        }
+
+        // No removal can take a new anchor and leave its sketch, so that needs no addition.
+        let sibling = match self.anchors.first() {
+            Some(&generation) => {
+                Sibling::Addition(Addition { generation, result_hash, registers: added.to_bytes().into() })
+            }
+            None => Sibling::Anchor { generation: xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0) },
+        };
+        keys.write(key, &Write::PutObserved(cell(), vec![encode(&sibling)], Box::new(replaced))).map(drop)
+    }
+}
+
+fn encode(value: &impl Serialize) -> ByteString {
+    postcard::to_allocvec(value).expect("a vector has room").into()
+}
