@@ -30,6 +30,11 @@ enum Contact {
 pub(crate) struct Contacts(Mutex<BTreeMap<NodeId, Contact>>);
 
 impl Contacts {
+    /// Returns whether a member has been unreachable for a while, without an exit.
+    pub(crate) fn is_silent(&self, member: NodeId) -> bool {
+        matches!(self.0.lock().get(&member), Some(Contact::Reachable(at)) if at.elapsed() > SILENCE_TIME)
+    }
+
     /// Records that a member has closed its connection, and no longer listens.
     pub(crate) fn note_exit(&self, member: NodeId) {
         self.0.lock().insert(member, Contact::Exited);

@@ -62,8 +62,8 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
     let is_main_lane = queue.lane == Lane::Requests;
     // When the peer closed the connection, unless something else has happened since.
     let mut closed_at = None::<Instant>;
-    // Whether the peer has closed the last connection, however new that was.
-    let mut has_hung_up = false;
+    // Whether the peer was in contact until it closed the last connection, however new that was.
+    let mut has_exit_in_sight = false;
     loop {
         let dial_result = dial(address, &node, queue.lane).await;
         match &dial_result {
@@ -71,8 +71,7 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 if closed_at.take().is_some() {
                     node.send_to_workers(&Event::Ended(to));
                 }
-                // A real netsplit would hide the exit.
-                if std::mem::take(&mut has_hung_up) && !node.peers.is_split_from(to) {
+                if std::mem::take(&mut has_exit_in_sight) {
                     node.membership.contacts.note_exit(to);
                 }
             }
@@ -80,7 +79,7 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
             Err(Error::Join(_, why)) if is_closed(why) => {}
             _ => {
                 closed_at = None;
-                has_hung_up = false;
+                has_exit_in_sight = false;
             }
         }
         match dial_result {
@@ -89,7 +88,10 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 note_objection(&node, to, false);
                 let linked_at = Instant::now();
                 let ControlFlow::Continue(why) = run_lane(peer, address, &mut queue, &node).await else { return };
-                has_hung_up = is_main_lane && is_closed(&why);
+                let has_hung_up = is_main_lane && is_closed(&why);
+                // A real netsplit would hide the exit.
+                has_exit_in_sight =
+                    has_hung_up && !node.peers.is_split_from(to) && !node.membership.contacts.is_silent(to);
                 let was_stable = linked_at.elapsed() > REDIAL_TIME;
                 closed_at = (has_hung_up && was_stable).then(Instant::now);
             }

@@ -7,14 +7,7 @@ use crate::support::{Http, Process, until_synced};
 use crate::test_ca::Authority;
 
 pub(crate) fn scrape(node: &Process) -> String {
-    let http = Http::of(node);
-    let mut response = http.get("/metrics");
-    // A port that serves tokens needs a password.
-    if response.status == 403 {
-        node.client().run("ACL SETUSER prometheus on >secret +@all");
-        response = http.call("GET", "/metrics", &[("Authorization", &crate::support::basic("prometheus"))], b"");
-    }
-    response.text().to_owned()
+    Http::of(node).get("/metrics").text().to_owned()
 }
 
 /// The names of samples.

@@ -93,9 +93,9 @@ fn removal_of_a_member_is_a_loss_if_it_was_cut_off_and_none_if_it_had_exited() {
         if was_cut_off {
             cut_off(&c, "c", &a);
             assert_eq!(c.client().run("SET order:1 paid"), "OK");
+            std::thread::sleep(std::time::Duration::from_secs(2));
         }
         c.kill();
-        std::thread::sleep(std::time::Duration::from_secs(3));
         a.client().run("DOT.FAULT HEAL");
         let d = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &a.peer_address()]);
         a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);

@@ -73,6 +73,7 @@ fn subject_gets_a_quarter_of_the_connections_and_its_name_stays_text() {
     assert!(close_reason(all.pop().unwrap()).contains("sync-user-connections"));
     assert_others_are_served(data.path(), &node);
     assert_eq!(metric(&node, r#"user_connections{user="a\"}\n"}"#), 9);
+    node.client().run("ACL SETUSER prometheus on >secret +@all");
     let status = Http::of(&node).call("GET", "/status", &[("Authorization", &basic("prometheus"))], b"");
     assert_eq!(status.json()["heaviest_users"][1]["user"], name);
     drop(all);

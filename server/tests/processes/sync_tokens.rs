@@ -303,6 +303,6 @@ fn port_that_serves_tokens_admits_no_other_request_without_a_password() {
         assert_eq!(http.get(path).status, 403, "{path}");
     }
     assert_eq!(http.post("/command", &json!(["GET", "k"])).status, 403);
-    assert_eq!(http.get("/ready").status, 200);
+    assert_eq!([http.get("/ready").status, http.get("/metrics").status], [200, 200]);
     assert_eq!(http.call("GET", "/kv/k", &[("Authorization", &basic("app"))], b"").status, 200);
 }
