@@ -110,7 +110,7 @@ impl Acl {
     }
 
     /// Returns whether `--requirepass` is given, and is no password of the user `default`.
-    pub(crate) fn hides_requirepass(&self) -> bool {
+    fn hides_requirepass(&self) -> bool {
         self.requirepass_hash().is_some_and(|hash| !self.default.definition().accepts_hash(&hash))
     }
 
@@ -281,6 +281,30 @@ impl Acl {
         // Nothing is new to a new node. Its file may be older than the cluster's users.
         let Some(last) = self.last_load().clone() else { return Vec::new() };
         self.layers().changes_for_cluster(&last.users, load)
+    }
+
+    /// Returns the cluster's entries that no file has.
+    pub(crate) fn unsaved(&self) -> Vec<(String, State)> {
+        self.layers().unsaved()
+    }
+
+    /// Returns the users whose passwords in this node's file or flag are not in force.
+    pub(crate) fn with_hidden_passwords(&self) -> Vec<String> {
+        self.layers().with_hidden_passwords()
+    }
+
+    /// Returns the hash of `--requirepass`, if that has changed since the last start and is not in force yet.
+    pub(crate) fn pending_requirepass(&self) -> Option<String> {
+        let has_changed = self.last_load().as_ref()?.requirepass_hash != self.requirepass_hash();
+        if has_changed && self.hides_requirepass() { self.requirepass_hash() } else { None }
+    }
+
+    /// Returns whether the node had a password at its last start, and is open now although no ACL file says so.
+    pub(crate) fn has_lost_its_password(&self) -> bool {
+        let was_protected =
+            self.last_load().as_ref().is_some_and(|last| last.users.get(DEFAULT).is_some_and(|it| !it.is_open()));
+        let is_intended = |path| file::read(path).is_ok_and(|users| users.contains_key(DEFAULT));
+        was_protected && self.is_open() && !self.file.as_deref().is_some_and(is_intended)
     }
 
     /// Records that this node's own users have been applied.

@@ -35,6 +35,18 @@ pub(crate) struct Stamp {
     pub(crate) follows: Option<u64>,
     /// Whether `DOT.ACL` has written it, so that `ACL LOAD` does not undo it.
     pub(crate) is_lasting: bool,
+    /// Whether `ACL SAVE` has put this state into a node's file, so that `ACL LOAD` at another does not undo it.
+    pub(crate) is_saved: bool,
+}
+
+/// What changes a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Editor {
+    /// `ACL LOAD` undoes its changes.
+    Acl,
+    DotAcl,
+    /// A node's ACL file or `--requirepass`, or `ACL SAVE`.
+    File,
 }
 
 /// The cluster's entry for a user.
@@ -54,15 +66,20 @@ enum StoredState {
 
 impl Entry {
     /// Returns the entry that replaces `before`.
-    pub(crate) fn after(before: Option<&Entry>, state: State, now: u64, is_lasting: bool) -> Self {
+    pub(crate) fn after(before: Option<&Entry>, state: State, now: u64, editor: Editor) -> Self {
         let follows = before.map_or(0, |entry| entry.stamp.changed_at);
         let changed_at = now.max(follows + 1);
-        let stamp = match before {
-            Some(Entry { state: State::Defined(_), stamp }) => {
-                Stamp { changed_at, follows: Some(follows), is_lasting: is_lasting || stamp.is_lasting, ..*stamp }
-            }
-            _ => Stamp { created_at: changed_at, changed_at, follows: Some(follows), is_lasting },
+        let mut stamp = Stamp {
+            created_at: changed_at,
+            changed_at,
+            follows: Some(follows),
+            is_lasting: editor == Editor::DotAcl,
+            is_saved: editor == Editor::File,
         };
+        if let Some(Entry { state: State::Defined(_), stamp: earlier }) = before {
+            stamp.created_at = earlier.created_at;
+            stamp.is_lasting |= earlier.is_lasting;
+        }
         Self { state, stamp }
     }
 
@@ -103,6 +120,7 @@ impl Entry {
             changed_at: self.stamp.changed_at.max(other.stamp.changed_at),
             follows: None,
             is_lasting: self.stamp.is_lasting || other.stamp.is_lasting,
+            is_saved: self.stamp.is_saved || other.stamp.is_saved,
         };
         Self { state, stamp }
     }
@@ -112,7 +130,7 @@ impl Entry {
 fn decode_stored(bytes: &[u8]) -> (StoredState, Stamp) {
     let (stored, rest) = postcard::take_from_bytes(bytes).unwrap_or((StoredState::Removed, &[]));
     let created_at = if let StoredState::Defined { created_at, .. } = stored { created_at } else { 0 };
-    let unstamped = Stamp { created_at, changed_at: 0, follows: None, is_lasting: true };
+    let unstamped = Stamp { created_at, changed_at: 0, follows: None, is_lasting: true, is_saved: false };
     (stored, postcard::from_bytes(rest).unwrap_or(unstamped))
 }
 
@@ -267,7 +285,12 @@ mod tests {
 
     fn set(users: &mut ClusterUsers, node: u128, name: &str, state: &State) {
         static CLOCK: AtomicU64 = AtomicU64::new(1);
-        let entry = Entry::after(users.get(name).as_ref(), state.clone(), CLOCK.fetch_add(1, Ordering::Relaxed), true);
+        let entry = Entry::after(
+            users.get(name).as_ref(),
+            state.clone(),
+            CLOCK.fetch_add(1, Ordering::Relaxed),
+            Editor::DotAcl,
+        );
         users.set(actor(node), name, &entry, &|name| name == b"in-a-file").unwrap();
     }
 

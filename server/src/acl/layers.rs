@@ -57,7 +57,7 @@ impl Layers {
         let mut changes = Vec::new();
         for (name, entry) in self.cluster.iter().filter(|(_, entry)| entry.state != State::Unset) {
             let own = self.own.get(name);
-            let is_undone = load == Load::Command && !entry.stamp.is_lasting;
+            let is_undone = load == Load::Command && !entry.stamp.is_lasting && !entry.stamp.is_saved;
             if before.get(name) == own && !is_undone {
                 continue;
             }
@@ -77,6 +77,21 @@ impl Layers {
             }
         }
         changes
+    }
+
+    /// Returns the cluster's entries that `ACL LOAD` would undo.
+    pub(super) fn unsaved(&self) -> Vec<(String, State)> {
+        let unsaved = self.cluster.iter().filter(|(_, entry)| !entry.stamp.is_lasting && !entry.stamp.is_saved);
+        unsaved.map(|(name, entry)| (name.clone(), entry.state.clone())).collect()
+    }
+
+    /// Returns the users of this node whose passwords the cluster does not accept.
+    pub(super) fn with_hidden_passwords(&self) -> Vec<String> {
+        let is_hidden = |name: &str, own: &Definition| {
+            let in_force = self.definition(name).unwrap_or_default();
+            own.passwords().iter().any(|hash| own.accepts_hash(hash) && !in_force.accepts_hash(hash))
+        };
+        self.own.iter().filter(|(name, own)| is_hidden(name, own)).map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn names(&self) -> BTreeSet<String> {

@@ -101,7 +101,7 @@ impl Prefetch {
 #[inline]
 fn needs_metadata_lock(arguments: &Arguments<'_>, session: &Session) -> bool {
     if let Some(transaction) = &session.transaction {
-        return transaction.edits_metadata && arguments.is(0, "EXEC");
+        return transaction.edits_metadata && !transaction.is_broken && arguments.is(0, "EXEC");
     }
     // A command that is refused before its handler would hold the lock for a whole lease.
     edits_metadata(arguments)

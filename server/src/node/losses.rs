@@ -1,19 +1,22 @@
 //! The losses that a node reports: those of its own disk, and the members that were replaced or removed while they were silent.
 //!
 //! A member that exits closes its connections. One that only falls silent may be cut off, and go on acknowledging writes that no other
-//! node has. Nobody can tell afterwards, so its removal counts as a loss on every node until an operator acknowledges it.
+//! node has. So may one that has run while this node was down. Nobody can tell afterwards, so unless another member has seen it exit,
+//! its removal counts as a loss on every node until an operator acknowledges it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use replica::{Cluster, NodeId};
+use replica::{Actor, Cluster, Incarnation, NodeId, View};
 
 use crate::node::Node;
 
 /// The name under which each node declares the members that have fallen silent for it.
 const SILENT: &[u8] = b"node:silent";
+/// The name under which each node declares the incarnations that it has seen exit.
+const EXITED: &[u8] = b"node:exited";
 /// The name of the silent members whose removal is acknowledged.
 const ACKNOWLEDGED: &[u8] = b"acknowledged-losses";
 /// An exit is known within this time.
@@ -23,7 +26,7 @@ const SILENCE_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contact {
     Reachable(Instant),
-    Exited,
+    Exited(Incarnation),
 }
 
 #[derive(Debug, Default)]
@@ -36,8 +39,10 @@ impl Contacts {
     }
 
     /// Records that a member has closed its connection, and no longer listens.
-    pub(crate) fn note_exit(&self, member: NodeId) {
-        self.0.lock().insert(member, Contact::Exited);
+    pub(crate) fn note_exit(&self, member: NodeId, view: &View) {
+        if let Some(entry) = view.members.nodes.get(&member) {
+            self.0.lock().insert(member, Contact::Exited(entry.incarnation));
+        }
     }
 }
 
@@ -53,6 +58,18 @@ fn acknowledged(cluster: &Cluster) -> BTreeSet<NodeId> {
     cluster.decisions().of(ACKNOWLEDGED).flat_map(decode).collect()
 }
 
+fn decode_exits(actors: &[u8]) -> Vec<Actor> {
+    postcard::from_bytes(actors).unwrap_or_default()
+}
+
+/// Returns the former members whose last incarnation some node has seen exit.
+fn exited_members(cluster: &Cluster) -> BTreeSet<NodeId> {
+    let members = &cluster.view().members;
+    let is_last = |actor: &Actor| members.nodes.get(&actor.node).is_some_and(|it| it.incarnation == actor.incarnation);
+    let exits = cluster.decisions().of(EXITED).flat_map(decode_exits).filter(is_last);
+    exits.map(|actor| actor.node).filter(|node| members.current().all(|(member, _)| member != node)).collect()
+}
+
 /// Returns the former members that were silent for a current one.
 fn lost_members(cluster: &Cluster) -> BTreeSet<NodeId> {
     let members = &cluster.view().members;
@@ -60,33 +77,44 @@ fn lost_members(cluster: &Cluster) -> BTreeSet<NodeId> {
     let witnesses = cluster.decisions().declared(SILENT).filter(|(witness, _)| current.contains(witness));
     let mut lost: BTreeSet<NodeId> = witnesses.flat_map(|(_, silent)| decode(silent)).collect();
     lost.retain(|node| members.nodes.contains_key(node) && !current.contains(node));
-    lost
+    &lost - &exited_members(cluster)
 }
 
 impl Node {
-    /// Declares the members that have fallen silent, so that this is still known after a restart.
-    pub(crate) fn declare_silent_members(self: &Arc<Self>) {
-        let (declared, acknowledged) = self.cluster(|cluster| {
-            let own = cluster.decisions().declared(SILENT).filter(|(node, _)| *node == self.id);
-            (own.flat_map(|(_, silent)| decode(silent)).collect::<BTreeSet<NodeId>>(), acknowledged(cluster))
-        });
+    /// Declares the members that have fallen silent or have exited.
+    pub(crate) fn declare_absent_members(self: &Arc<Self>) {
         let view = self.view();
         let mut contacts = self.membership.contacts.0.lock();
-        for member in view.alive.iter().filter(|member| **member != self.id) {
-            contacts.insert(*member, Contact::Reachable(Instant::now()));
+        for (member, _) in view.members.current().filter(|(member, _)| **member != self.id) {
+            if view.alive.contains(member) || !contacts.contains_key(member) {
+                contacts.insert(*member, Contact::Reachable(Instant::now()));
+            }
         }
-        let mut silent = declared.clone();
-        for (member, contact) in contacts.iter() {
-            match contact {
-                Contact::Reachable(at) if at.elapsed() > SILENCE_TIME => silent.insert(*member),
-                Contact::Reachable(_) | Contact::Exited => silent.remove(member),
-            };
-        }
+        let known = contacts.clone();
         drop(contacts);
-        silent.retain(|member| !acknowledged.contains(member));
-        if silent != declared {
+
+        let changes = self.cluster(|cluster| {
+            let own = |name| cluster.decisions().declared(name).find(|(node, _)| *node == self.id).map(|(_, it)| it);
+            let mut silent = own(SILENT).map(decode).unwrap_or_default();
+            // A member that exited before this node's start may have run again since.
+            let mut exited = own(EXITED).map(decode_exits).unwrap_or_default();
+            exited.retain(|actor| !known.contains_key(&actor.node));
+            for (&node, contact) in &known {
+                silent.remove(&node);
+                match *contact {
+                    Contact::Reachable(at) if at.elapsed() > SILENCE_TIME => _ = silent.insert(node),
+                    Contact::Reachable(_) => {}
+                    Contact::Exited(incarnation) => exited.push(Actor { node, incarnation }),
+                }
+            }
+            let settled = &acknowledged(cluster) | &exited_members(cluster);
+            let exited = if exited.is_empty() { None } else { postcard::to_allocvec(&exited).ok() };
+            let values = [(SILENT, encode(&(&silent - &settled))), (EXITED, exited)];
+            Vec::from_iter(values.into_iter().filter(|(name, value)| own(name) != value.as_deref()))
+        });
+        for (name, value) in changes {
             // If the metadata is full, the next heartbeat tries again.
-            self.with_cluster(|cluster, _, out| _ = cluster.declare(SILENT, encode(&silent).as_deref(), out));
+            self.with_cluster(|cluster, _, out| _ = cluster.declare(name, value.as_deref(), out));
         }
     }
 
@@ -96,7 +124,7 @@ impl Node {
         self.cluster(|cluster| {
             for member in lost_members(cluster).difference(&acknowledged(cluster)) {
                 losses.push(format!(
-                    "{} was replaced or removed after it had fallen silent: if it was only cut off, the writes that it took meanwhile are lost",
+                    "{} was replaced or removed, and no node had seen it exit: the writes that it may have taken alone are lost",
                     cluster.view().members.nodes[member].name
                 ));
             }

@@ -18,8 +18,7 @@ use crate::peer::proof::{MAX_SECRETS, Secret};
 const ALL_MEMBERS_PROVE: &[u8] = b"all-members-prove";
 
 /// The remedy for a peer that has proved no secret.
-pub(crate) const SHARE_A_SECRET: &str =
-    "give both nodes the same --requirepass or --cluster-secret, or certificates (--peer-tls-cert)";
+pub(crate) const SHARE_A_SECRET: &str = "give the joining node the cluster's current password as --requirepass, or both nodes one --cluster-secret or certificates";
 
 impl Node {
     /// Returns the secrets that this node proves to a peer, and accepts from one.

@@ -7,14 +7,19 @@ use std::sync::atomic::Ordering;
 use replica::{Decisions, Undecided};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::acl::cluster_users::{self, ClusterUsers, Entry, State};
+use crate::acl::cluster_users::{self, ClusterUsers, Editor, Entry, State};
 use crate::acl::{Catalog, ChangedUser, DEFAULT, Load, Required, User};
 use crate::clients::Client;
 use crate::clients::pubsub::Topic;
 use crate::node::Node;
+use crate::node::membership::MetadataEntry;
 
 /// The name under which each node declares the users of its ACL file, as four bytes of a hash of each name.
 const FILE_USERS: &[u8] = b"node:users";
+
+/// The name of the hashes of the last passwords that commands have taken from the user `default`.
+const REVOKED_PASSWORDS: &[u8] = b"revoked-passwords";
+const MAX_REVOKED_PASSWORDS: usize = 16;
 
 /// The reason why the cluster's users were not changed.
 struct Unchanged(String);
@@ -25,19 +30,32 @@ impl From<Undecided> for Unchanged {
     }
 }
 
-/// The command that changes users.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Editor {
-    /// `ACL LOAD` undoes its changes.
-    Acl,
-    DotAcl,
-}
-
 fn short_hash(name: &[u8]) -> [u8; 4] {
     (xxh3_64(name) as u32).to_le_bytes()
 }
 
+fn revoked_passwords(decisions: &Decisions) -> Vec<String> {
+    decisions
+        .of(REVOKED_PASSWORDS)
+        .filter_map(|hashes| postcard::from_bytes::<Vec<String>>(hashes).ok())
+        .flatten()
+        .collect()
+}
+
 impl Node {
+    /// Returns the entry that records the passwords which a new state of `default` revokes.
+    fn revocation(&self, state: &State, decisions: &Decisions) -> Option<MetadataEntry> {
+        let State::Defined(next) = state else { return None };
+        let mut revoked = self.acl.default_user().definition().passwords().to_vec();
+        revoked.retain(|hash| !next.passwords().contains(hash));
+        if revoked.is_empty() {
+            return None;
+        }
+        revoked.extend(revoked_passwords(decisions));
+        revoked.truncate(MAX_REVOKED_PASSWORDS);
+        Some((REVOKED_PASSWORDS.to_vec(), postcard::to_allocvec(&revoked).ok()))
+    }
+
     /// Sets the states that `edit` returns, given the current users. On return they are on this node's disk.
     pub(crate) fn change_cluster_users(
         self: &Arc<Self>,
@@ -53,11 +71,16 @@ impl Node {
             let in_files: HashSet<&[u8; 4]> =
                 decisions.of(FILE_USERS).flat_map(|hashes| hashes.as_chunks().0).collect();
             let is_in_a_file = |name: &[u8]| in_files.contains(&short_hash(name));
+            let mut entries = Vec::new();
             for (name, state) in states {
-                let entry = Entry::after(users.get(&name).as_ref(), state, self.now_micros(), editor == Editor::DotAcl);
+                if name == DEFAULT && editor != Editor::File {
+                    entries.extend(self.revocation(&state, decisions));
+                }
+                let entry = Entry::after(users.get(&name).as_ref(), state, self.now_micros(), editor);
                 users.set(self.actor(), &name, &entry, &is_in_a_file).map_err(Unchanged)?;
             }
-            Ok(vec![(cluster_users::NAME.to_vec(), Some(users.encode()))])
+            entries.push((cluster_users::NAME.to_vec(), Some(users.encode())));
+            Ok(entries)
         });
         outcome.map_err(|Unchanged(why)| why)
     }
@@ -69,12 +92,18 @@ impl Node {
 
     /// Applies what is new in the ACL file and `--requirepass`, also to users that the cluster defines.
     pub(crate) fn apply_own_users(self: &Arc<Self>, load: Load) -> Result<(), String> {
+        // The flag may have been changed long before this start.
+        if let Some(hash) = self.acl.pending_requirepass()
+            && self.cluster(|cluster| revoked_passwords(cluster.decisions()).contains(&hash))
+        {
+            return Err("a command has revoked that password: give the current one, or a new one".to_owned());
+        }
         let changes = self.acl.changes_for_cluster(load);
         for (name, _) in &changes {
             tracing::info!(target: "audit", "audit: this node's ACL file or --requirepass changes the user {name:?} on all nodes");
         }
         if !changes.is_empty() {
-            self.change_cluster_users(Editor::Acl, |_| Ok(changes))?;
+            self.change_cluster_users(Editor::File, |_| Ok(changes))?;
         }
         self.acl.finish_load();
         self.declare_file_users();

@@ -72,7 +72,7 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                     node.send_to_workers(&Event::Ended(to));
                 }
                 if std::mem::take(&mut has_exit_in_sight) {
-                    node.membership.contacts.note_exit(to);
+                    node.membership.contacts.note_exit(to, &node.view());
                 }
             }
             // An exiting process may still be listening.
@@ -233,7 +233,8 @@ async fn shake_hands(stream: &mut Box<dyn Duplex>, hello: &Hello, node: &Node) -
     out.extend(encode(&(hello, node.clock.reading(), dialler_nonce)));
     let first = ask(stream, &out, node).await?;
     let Reply::Challenge(listener_nonce) = first.reply else {
-        return Ok(Answered { is_trusted: node.may_have_members_without_proofs(), ..first });
+        let brings_keys = node.is_yet_to_join() && node.membership.join.brought_keys_in_one_slot.is_some();
+        return Ok(Answered { is_trusted: node.may_have_members_without_proofs() && !brings_keys, ..first });
     };
 
     let transcript = Transcript { hello, dialler_nonce, listener_nonce };

@@ -92,6 +92,12 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
         clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
+    // The others would admit it by the members' key, and it would serve their keys to anybody.
+    if node.acl.has_lost_its_password() && node.view().members.current().count() > 1 {
+        let why = "this member had a password at its last start: give it again, or remove it on purpose with an ACL file that has \
+            `user default on nopass ~* &* +@all`";
+        return Err(Error::Setting("--requirepass".to_owned(), why.to_owned()));
+    }
     // No link opens before this, because a link makes the node a member at its new address.
     rejoin::check_seeds(node, moved_from).await?;
     tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
@@ -133,8 +139,11 @@ async fn apply_own_users(node: &Arc<Node>) {
         std::process::exit(1);
     }
     node.exchange_metadata().await;
-    if node.acl.hides_requirepass() {
-        tracing::warn!("--requirepass is outdated: a command has given the user default other passwords");
+    let hidden = node.acl.with_hidden_passwords();
+    if !hidden.is_empty() {
+        tracing::warn!(
+            "--requirepass or the ACL file is outdated: commands have changed or removed the users {hidden:?}"
+        );
     }
 }
 

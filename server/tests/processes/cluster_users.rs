@@ -255,3 +255,37 @@ fn backup_has_users_only_if_asked_and_a_restore_revives_no_removed_user_without_
     stdout_of(&dotted(&["restore", &file, "--replace", "--node", &target.address]));
     assert_eq!(target.client().run("ACL LIST"), source.client().run("ACL LIST"));
 }
+
+#[test]
+fn load_at_one_node_undoes_only_what_no_node_has_saved() {
+    let data = tempfile::tempdir().unwrap();
+    let start = |name: &str, more: &[&str]| {
+        let file = data.path().join(format!("{name}.acl"));
+        std::fs::write(&file, "").unwrap();
+        Process::serve(&data.path().join(name), &[&["--aclfile", file.to_str().unwrap()], more].concat())
+    };
+    let a = start("a", &[]);
+    let b = start("b", &["--join", &a.peer_address()]);
+    let [mut at_a, mut at_b] = [a.client(), b.client()];
+    assert_eq!(at_b.run("PING"), "PONG", "it has joined");
+    let changes = "ACL SETUSER shop on >secret; ACL SETUSER default >secret; ACL SAVE; ACL SETUSER brief on >secret";
+    assert_eq!(at_a.run_all(changes), "OK; OK; OK; OK");
+    assert_eq!(at_b.run("ACL LOAD"), "OK");
+    assert!(may_log_in(&a, "shop", "secret") && !may_log_in(&a, "brief", "secret"));
+    assert!(b.client().run("GET k").starts_with("NOAUTH"));
+    assert_eq!(at_a.run_all("ACL SETUSER shop off; ACL LOAD"), "OK; OK");
+    assert!(may_log_in(&b, "shop", "secret"));
+}
+
+#[test]
+fn requirepass_that_a_command_has_revoked_meanwhile_is_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--requirepass", "secret"]);
+    let changes = "ACL SETUSER default >second; ACL SETUSER default resetpass >third";
+    assert_eq!(logged_in(&node, "default").run_all(changes), "OK; OK");
+    drop(node);
+    let mut node = Process::serve(data.path(), &["--requirepass", "second"]);
+    node.until_logged("a command has revoked that password");
+    assert!(!node.wait().success());
+    assert!(may_log_in(&Process::serve(data.path(), &["--requirepass", "third"]), "default", "third"));
+}

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::damage::{damage, records_file};
 use crate::dashboard::metric;
 use crate::slot_moves::cut_off;
-use crate::support::{Process, dotted, error_of, stdout_of, three_free_ports, three_nodes, until_synced};
+use crate::support::{Process, Restartable, dotted, error_of, stdout_of, three_free_ports, three_nodes, until_synced};
 
 const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
 
@@ -108,4 +108,23 @@ fn removal_of_a_member_is_a_loss_if_it_was_cut_off_and_none_if_it_had_exited() {
         until_synced(&[&a, &b, &d]);
         assert_eq!(losses(&d), "");
     }
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn replacement_of_a_member_that_has_run_while_the_others_were_down_is_a_loss() {
+    let mut cluster = Restartable::start(&[]);
+    // The others have seen an earlier run of it exit.
+    cluster.stop(2);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    (0..2).for_each(|at| cluster.stop(at));
+    cluster.resume(2);
+    assert_eq!(cluster.nodes[2].client().run("SET order:1 paid"), "OK");
+    cluster.nodes[2].kill();
+    std::fs::remove_dir_all(cluster.data_of(2)).unwrap();
+    (0..2).for_each(|at| cluster.resume(at));
+    let [a, _, c] = &cluster.nodes;
+    let _new =
+        Process::serve(&cluster.data_of(2), &["--name", "c", "--listen", &c.address, "--join", &a.peer_address()]);
+    a.client().until("DOT.LOSS LIST", |losses| losses.contains("no node had seen it exit"));
 }

@@ -25,7 +25,7 @@ fn node_without_the_password_is_kept_out_even_with_unprotected() {
         [&[], &["--unprotected"], &["--requirepass", "other"], &["--requirepass", "weak", "--unprotected"]];
     for flags in strangers {
         let why = join(data.path(), "stranger", &seed, flags).err().expect("it is refused");
-        assert!(why.contains("the same --requirepass or --cluster-secret"), "{why}");
+        assert!(why.contains("the cluster's current password"), "{why}");
     }
     assert_eq!(client.info("members"), "1");
     let b = join(data.path(), "b", &seed, &PASSWORD).unwrap();
@@ -37,7 +37,7 @@ fn node_with_a_password_joins_no_seed_without_it() {
     let data = tempfile::tempdir().unwrap();
     let open = Process::serve(&data.path().join("open"), &[]);
     let why = join(data.path(), "b", &open.peer_address(), &PASSWORD).err().expect("it refuses");
-    assert!(why.contains("the same --requirepass or --cluster-secret"), "{why}");
+    assert!(why.contains("the cluster's current password"), "{why}");
 }
 
 #[test]
@@ -67,4 +67,23 @@ fn member_that_has_missed_a_new_password_rejoins_and_the_old_one_admits_no_node(
     assert_eq!(b.client().run_all("AUTH new; GET k"), "OK; v");
     assert!(join(data.path(), "c", &seed, &PASSWORD).is_err());
     assert!(join(data.path(), "c", &seed, &["--requirepass", "new"]).is_ok());
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn member_starts_without_its_password_only_if_a_file_says_so() {
+    let data = tempfile::tempdir().unwrap();
+    let a = Process::serve(&data.path().join("a"), &PASSWORD);
+    let seed = peer_address(&a);
+    let mut b = join(data.path(), "b", &seed, &PASSWORD).unwrap();
+    logged_in(&b, "default");
+    b.terminate();
+    b.wait();
+    for _ in 0..2 {
+        assert!(join(data.path(), "b", &seed, &[]).err().unwrap().contains("had a password at its last start"));
+    }
+    let file = data.path().join("users.acl");
+    std::fs::write(&file, "user default on nopass ~* &* +@all\n").unwrap();
+    let b = join(data.path(), "b", &seed, &["--aclfile", file.to_str().unwrap()]).unwrap();
+    assert_eq!(b.client().run("PING"), "PONG");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::crypto::ring;
 
-use crate::acl::cluster_users::State;
+use crate::acl::cluster_users::{Editor, State};
 use crate::acl::{CATEGORIES, Catalog, DEFAULT, Load, User};
 use crate::command::metadata_edits::once_shared;
 use crate::command::spec::registry::find;
@@ -14,7 +14,6 @@ use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::command::{audit, authorize};
 use crate::node::Node;
-use crate::node::users::Editor;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -122,6 +121,8 @@ pub(in crate::command) fn delete_users(
 
 fn save(node: &Arc<Node>) -> Result<Reply, String> {
     node.acl.save()?;
+    let unsaved = node.acl.unsaved();
+    node.change_cluster_users(Editor::File, |_| Ok(unsaved))?;
     node.declare_file_users();
     Ok(Reply::ok())
 }

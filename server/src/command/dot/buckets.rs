@@ -80,12 +80,12 @@ impl Settings {
             is_conditional: self.extras.is_conditional || current.extras.is_conditional,
             feed_s: self.extras.feed_s.or(current.extras.feed_s),
         };
-        let mut quorums = self.quorums.or(current.quorums);
+        let mut quorums = self.quorums;
         if self.extras.is_conditional {
             // Each zone would grant a lock of its own.
             quorums.locality.get_or_insert(Locality::Cluster);
         }
-        Self { quorums, extras, check: self.check }
+        Self { quorums: quorums.or(current.quorums), extras, check: self.check }
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::acl::cluster_users::{ClusterUsers, State};
+use crate::acl::cluster_users::{ClusterUsers, Editor, State};
 use crate::command::admin::acl::{change_users, delete_users, set_user, user_names};
 use crate::command::dot::{named, text};
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
-use crate::node::users::Editor;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;

@@ -27,7 +27,7 @@ pub(super) async fn send_heartbeats(task: Task) {
             }
         });
         task.node.close_to_peers_without_proofs();
-        task.node.declare_silent_members();
+        task.node.declare_absent_members();
         task.finish_round(None);
     }
 }
