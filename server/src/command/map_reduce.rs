@@ -50,7 +50,7 @@ fn script(source: &[u8]) -> Script<'_> {
         function: None,
         limit: SCRIPT_TIMEOUT,
         allows_oom: false,
-        keeps_false: false,
+        is_check: false,
     }
 }
 

@@ -60,8 +60,8 @@ pub(crate) struct Script<'a> {
     pub(crate) limit: Duration,
     /// Whether it may add data while the keys exceed their limit. Otherwise it may only after it has written.
     pub(crate) allows_oom: bool,
-    /// Whether a result of `false` must be told from none, which RESP2 cannot.
-    pub(crate) keeps_false: bool,
+    /// Whether it checks a device's upload, so that its result is converted without loss.
+    pub(crate) is_check: bool,
 }
 
 /// The commands that a script may call.
@@ -300,8 +300,7 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let function = header.split(' ').find_map(|word| word.strip_prefix("call="));
     let allowed = if is_read_only { Allowed::ReadOnly } else { Allowed::All };
     let caller = arguments.restricted_user();
-    let script =
-        Script { source, caller, allowed, function, limit, allows_oom: !header.is_empty(), keeps_false: false };
+    let script = Script { source, caller, allowed, function, limit, allows_oom: !header.is_empty(), is_check: false };
     within(keys.namespace(), keys, |keys| execute_script(&script, (&key_names, &argv), Some(keys), node))
         .map_err(Refused::Abort)
 }
@@ -332,7 +331,7 @@ pub(crate) fn call_check(
         function: header.split(' ').find_map(|word| word.strip_prefix("call=")),
         limit: Duration::from_millis(limit_ms),
         allows_oom: true,
-        keeps_false: true,
+        is_check: true,
     };
     within(keys.namespace(), keys, |keys| execute_script(&script, (&[key], &[upload]), Some(keys), node))
 }

@@ -172,7 +172,17 @@ fn function_that_is_missing_fails_or_times_out_accepts_nothing_and_loses_nothing
         until(|| report.status() == Status::Offline);
         client.set_online(true);
     };
-    let results = ["return {1, 2, 3}", "return redis.status_reply('no')"];
+    let results = [
+        "return {1, 2, 3}",
+        "return redis.status_reply('no')",
+        "return {error = 'no'}",
+        "return {['/approved'] = 'no'}",
+        "return {nil, 'no'}",
+        "return nil, 'no'",
+        "return {'', 'no', also = 'no'}",
+        "return 1.5",
+        "return tostring",
+    ];
     for body in ["redis.call('SET', 'left', 1) error('broken')", "while true do end"].into_iter().chain(results) {
         load_check(&node, body);
         let failures = metric(&node, "dotted_upload_checks_failed_total");

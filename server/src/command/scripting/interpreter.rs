@@ -16,7 +16,7 @@ use crate::command::scripting::errors::{Raised, caught_message, error_text, is_m
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
 use crate::command::scripting::shebang::{self, header};
-use crate::command::scripting::values::{Budget, from_lua};
+use crate::command::scripting::values::{Budget, from_lua, verdict_from_lua};
 use crate::command::scripting::{Script, json, libraries};
 use crate::node::Node;
 use crate::resp::{Protocol, Reply};
@@ -167,7 +167,7 @@ impl Interpreter {
         let outcome = lua.scope(|scope| {
             let dispatch =
                 limits::allocating(lua, 0, || scope.create_function_mut(|lua, given| commands.dispatch(lua, given)))?;
-            self.run.call::<(Value, Option<mlua::String>, Option<String>)>((
+            self.run.call::<(Value, Option<mlua::String>, Option<String>, bool)>((
                 compiled,
                 dispatch,
                 key_names,
@@ -176,8 +176,8 @@ impl Interpreter {
             ))
         })?;
         match outcome {
-            (_, Some(why), location) => Err(mlua::Error::external(Raised(why.to_string_lossy(), location))),
-            (Value::Boolean(false), ..) if script.keeps_false => Ok(Reply::Boolean(false)),
+            (_, Some(why), location, _) => Err(mlua::Error::external(Raised(why.to_string_lossy(), location))),
+            (value, .., has_second_result) if script.is_check => verdict_from_lua(lua, &value, has_second_result),
             (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
     }

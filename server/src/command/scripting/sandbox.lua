@@ -116,16 +116,17 @@ local function call_function(library, name, keys, others)
     end
     local callback = functions_of[library][name]
     if not callback then error('Function not found', 0) end
-    return (callback(keys, others))
+    local said, second = callback(keys, others)
+    return said, second
 end
 local function call_script(script) return (script()) end
 
 -- Returns the result of a script or a library's function, or else its error, with its place if a command raised it.
 local function run(script, commands, keys, others, name)
-    local ok, said
+    local ok, said, second
     dispatch = commands
     if name then
-        ok, said = pcall(call_function, script, name, keys, others)
+        ok, said, second = pcall(call_function, script, name, keys, others)
     else
         rawset(environment, 'KEYS', keys)
         rawset(environment, 'ARGV', others)
@@ -136,7 +137,7 @@ local function run(script, commands, keys, others, name)
     local last_failed = failed
     failed = nil
     reset()
-    if ok then return said end
+    if ok then return said, nil, nil, second ~= nil end
     redis.register_function = nil
     if type(said) == 'table' and said.err then return nil, tostring(said.err), said == last_failed and place or nil end
     if type(said) == 'table' then return nil, 'ERR the script failed with a table' end

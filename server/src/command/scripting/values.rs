@@ -176,6 +176,26 @@ pub(super) fn from_lua(lua: &Lua, value: &Value, budget: &mut Budget) -> mlua::R
     })
 }
 
+/// Converts the result of a check. Redis' conversion drops whatever it has no form for, and the rest could read as an acceptance.
+pub(super) fn verdict_from_lua(lua: &Lua, value: &Value, has_second_result: bool) -> mlua::Result<Reply> {
+    if *value == Value::Boolean(false) {
+        return Ok(Reply::Boolean(false));
+    }
+    let reply = from_lua(lua, value, &mut Budget::default())?;
+    let is_exact = match (value, &reply) {
+        // Lua's idiom for a failure is `nil, reason`.
+        (Value::Nil, _) => !has_second_result,
+        (Value::Table(table), Reply::Array(items)) => table.pairs::<Value, Value>().nth(items.len()).is_none(),
+        (Value::Number(number), _) => number.fract() == 0.0,
+        _ => reply != Reply::Null,
+    };
+    Ok(if is_exact {
+        reply
+    } else {
+        Reply::error("the result is neither an acceptance, a reason, nor a flat list of places and reasons")
+    })
+}
+
 /// Prefixes a library function's error with the location of its call in the user's script, as Lua's own errors do.
 pub(super) fn located(lua: &Lua, why: mlua::Error) -> mlua::Error {
     let site = lua.inspect_stack(1, |caller| Some((caller.source().short_src?.into_owned(), caller.current_line()?)));
