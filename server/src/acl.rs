@@ -311,7 +311,8 @@ impl Acl {
     pub(crate) fn finish_load(&self) {
         let mut last_load = self.last_load();
         let current = LastLoad { requirepass_hash: self.requirepass_hash(), users: self.layers().own.clone() };
-        if let Some(directory) = self.directory.as_ref().filter(|_| last_load.as_ref() != Some(&current))
+        if last_load.as_ref() != Some(&current)
+            && let Some(directory) = &self.directory
             && let Err(why) = current.write(directory)
         {
             tracing::warn!(

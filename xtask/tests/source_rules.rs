@@ -45,7 +45,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "authorize reach",
             "direct rounds slot_moves",
             "events timing",
-            "audit",
+            "audit metadata_edits",
             "conflict limits",
             "spec",
         ],

@@ -66,8 +66,9 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
             let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dotted\"")];
             return Ok((challenge, problem(StatusCode::UNAUTHORIZED, "NOAUTH", why)).into_response());
         }
-        // A proxy that adds no header looks like a client on this machine. The metrics show no key.
-        if !has_password && !is_probe && path != "/metrics" && node.options.sync.serves_tokens_on_http() {
+        // A proxy that adds no header looks like a client on this machine.
+        let may_show_keys = !is_probe && path != "/metrics";
+        if !has_password && may_show_keys && node.options.sync.serves_tokens_on_http() {
             let why = "this port serves devices that have tokens, so its other routes need a password: start the node with --requirepass, or send devices to --sync-listen";
             return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
         }

@@ -1,7 +1,7 @@
 //! Back-pressure for short commands with large writes, such as `COPY`, or `SETBIT` at a high offset.
 //!
 //! A long command is slowed by the socket that it arrives on. A pipeline of short ones could write gigabytes before the first byte has
-//! reached a disk or a peer. So a worker counts them, and starts no request while it has too many that it has not passed on.
+//! reached a disk or a peer. So a worker counts them, and starts no request while it has too many in its queues.
 
 use replica::{Keys, LargeWrites};
 

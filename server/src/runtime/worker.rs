@@ -368,7 +368,7 @@ impl Worker {
     }
 
     /// Forgets the large writes once the disk and the healthy peers have taken most of them.
-    fn note_large_writes_passed_on(&self) {
+    fn clear_drained_large_writes(&self) {
         let large_writes = self.node.large_writes(self.index);
         if large_writes.bytes() == 0 {
             return;
@@ -583,7 +583,7 @@ impl WorkerRef {
             let mut shard = worker.shards.lock(worker.index);
             let is_behind = shard.submit_wal(worker.index, &worker.node);
             worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
-            worker.note_large_writes_passed_on();
+            worker.clear_drained_large_writes();
             let is_busy = worker.is_backlog_full();
             // Peers wait for a node that is briefly behind. One that has stepped aside refuses their deltas, and catches up later.
             let refuses_deltas = (is_busy || is_behind) && worker.can_forward_writes();

@@ -93,7 +93,9 @@ pub(super) fn restore(
     let in_directory = |why| Error::Directory(options.data.clone(), why);
     let mut members = opened.members.clone();
     if options.alone {
-        if let Some(node_file) = opened.node_file.as_ref().filter(|_| !knows_no_peer(members.as_ref())) {
+        if !knows_no_peer(members.as_ref())
+            && let Some(node_file) = &opened.node_file
+        {
             node_file.note_run_alone().map_err(in_directory)?;
         }
         members = members.map(|stored| stored.alone(node, ClusterId(Some(Uuid::new_v4()))));

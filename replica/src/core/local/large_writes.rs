@@ -1,4 +1,4 @@
-//! Holds writes back while the shell has not passed on earlier large ones. Otherwise the writes that have waited in a pipeline would all
+//! Holds writes back while the shell still has earlier large ones in its queues. Otherwise the writes that have waited in a pipeline would all
 //! execute in one turn, whatever their size.
 
 use std::sync::Arc;

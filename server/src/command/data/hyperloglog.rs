@@ -145,12 +145,15 @@ fn change_sketch(
     let has_orphans = additions.as_ref().is_some_and(Additions::has_orphans);
     // An element that changes no register would still be lost to a concurrent removal.
     let is_unrecorded = additions.is_some() && lacks_an_owner(keys, node);
-    if !has_changed && siblings.len() == 1 && !has_orphans && !is_unrecorded {
+    let is_merged = siblings.len() == 1 && !has_orphans;
+    if !has_changed && is_merged && !is_unrecorded {
         return Ok(());
     }
     let bytes = sketch.to_bytes();
     keys.join(key, &bytes)?;
-    if let Some(additions) = additions.filter(|_| has_orphans || !node.is_standalone()) {
+    if let Some(additions) = additions
+        && (has_orphans || !node.is_standalone())
+    {
         additions.record(added, xxh3_64(&bytes), key, keys)?;
     }
     Ok(())
@@ -191,7 +194,9 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
             return Ok(Reply::Integer(0));
         }
         keys.patch(key, patch)?;
-        if let Some(additions) = additions.filter(|_| !node.is_standalone()) {
+        if let Some(additions) = additions
+            && !node.is_standalone()
+        {
             let result_hash = match keys.with_large_string(key, xxh3_64)? {
                 Some(hash) => hash,
                 None => xxh3_64(&stored_siblings(keys, key)?.concat()),

@@ -23,7 +23,9 @@ pub(super) async fn run(node: &Arc<Node>) {
             _ = changes.changed() => {}
         }
         let notice = node.members_without_keys();
-        if let Some(text) = notice.as_ref().filter(|_| notice != last_notice) {
+        if notice != last_notice
+            && let Some(text) = &notice
+        {
             tracing::info!("{text}");
         }
         last_notice = notice;
