@@ -142,13 +142,7 @@ impl Decisions {
     /// converge.
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = self.digest();
-        for (name, theirs) in &other.0 {
-            let is_long = theirs.values().any(|value| value.0.len() > MAX_DECISION_BYTES);
-            if !is_long && name.0.len() <= MAX_DECISION_NAME_BYTES {
-                // This cannot fail: each writer has its own incarnation, so no dot names two values.
-                let _ = self.0.entry(name.clone()).or_default().sync(theirs);
-            }
-        }
+        self.merge_beyond_limits(other);
         let mut bytes: usize = self.0.iter().map(|(name, it)| size(name, it)).sum();
         while (bytes > MAX_DECISIONS_BYTES || self.0.len() > MAX_DECISIONS)
             && let Some((name, siblings)) = self.0.pop_last()
@@ -156,6 +150,18 @@ impl Decisions {
             bytes -= size(&name, &siblings);
         }
         self.digest() != before
+    }
+
+    /// Merges another copy, and keeps all names, however many and large they are together.
+    #[doc(hidden)]
+    pub fn merge_beyond_limits(&mut self, other: &Self) {
+        for (name, theirs) in &other.0 {
+            let is_long = theirs.values().any(|value| value.0.len() > MAX_DECISION_BYTES);
+            if !is_long && name.0.len() <= MAX_DECISION_NAME_BYTES {
+                // This cannot fail: each writer has its own incarnation, so no dot names two values.
+                let _ = self.0.entry(name.clone()).or_default().sync(theirs);
+            }
+        }
     }
 
     /// Drops a name with its causal context. A merge with a copy that still has the name brings it back.

@@ -155,7 +155,7 @@ impl ClusterUsers {
                     entries.forget(name);
                 }
             }
-            users.entries.merge(&entries);
+            users.entries.merge_beyond_limits(&entries);
             users.horizon = users.horizon.max(sibling.horizon);
         }
         users
@@ -381,5 +381,6 @@ mod tests {
         assert_eq!(state(&merged, "stays"), Some(old));
         assert_eq!(state(&merged, "again"), Some(new.clone()));
         assert_eq!(state(&merged, "late"), Some(new));
+        assert_eq!(state(&with_entry(&merged, 1, "next", &State::Removed), "next"), Some(State::Removed));
     }
 }
