@@ -373,7 +373,10 @@ fn with_unnamed_keys(
         "KEYS" | "DBSIZE" if node.spans_slots() => {
             return Some(call_across(&[], encode_call(arguments, session), false, &options, node));
         }
-        "KEYS" => node.slots.are_one_in(session.database),
+        // Without an owner, the listing says which nodes are missing.
+        "KEYS" => {
+            node.slots.are_one_in(session.database) && node.sees_owner(node.slots.partition_in(session.database, b""))
+        }
         "SORT" | "SORT_RO" if arguments.skip(2).any(|word| word.contains(&b'*')) => {
             node.slots.are_together_in(session.database, keys.iter().copied())
                 && !reads_other_slots(arguments, session.database, node)

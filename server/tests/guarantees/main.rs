@@ -161,3 +161,12 @@ fn sketches_reply_as_the_specification_says() {
         vec![Line::Run { node, command, reply: None }]
     });
 }
+
+#[test]
+fn sketch_that_equals_a_removed_one_keeps_its_elements() {
+    let before = "== equal 3\na: PFADD p q\ncut a\na: PFADD p p\na: PFADD p p\nb: DEL p";
+    for after in ["heal\nc: PFADD p q", "b: PFADD o p\nb: PFADD o q\nb: PFMERGE p o\nheal"] {
+        let scenario = Scenario::parse(&format!("{before}\n{after}\nc: PFCOUNT p => 2"));
+        scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+    }
+}

@@ -35,7 +35,11 @@ impl Side<'_> {
         for sibling in self.siblings(key, Type::String, "") {
             let mut writes = self.cell(key, Type::Group, ADDITION);
             writes.retain(|addition| parts(addition)[1] == sibling.text);
-            if !writes.is_empty() && writes.iter().all(|write| orphans.iter().any(|orphan| orphan.id == write.id)) {
+            let is_first = self.cell(key, Type::Group, ANCHOR).iter().any(|it| it.value().unwrap().0 == sibling.text);
+            if !is_first
+                && !writes.is_empty()
+                && writes.iter().all(|write| orphans.iter().any(|orphan| orphan.id == write.id))
+            {
                 elements.extend(orphans.iter().flat_map(|orphan| parts(orphan)[2].chars()));
             } else {
                 elements.extend(sibling.text.chars());
@@ -69,7 +73,7 @@ impl Side<'_> {
         let latest = self.cell(key, Type::Group, ANCHOR).into_iter().max_by_key(|anchor| (anchor.at, anchor.id));
         let (name, value) = match latest {
             Some(anchor) => (ADDITION, format!("{} {} {}", anchor.id, text(result), text(added))),
-            None => (ANCHOR, String::new()),
+            None => (ANCHOR, text(result)),
         };
         self.make(key, Type::Group, name, Content::Value(value, WriteMode::Plain));
     }

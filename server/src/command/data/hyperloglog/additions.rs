@@ -3,13 +3,15 @@
 //! A `PFADD` writes the whole sketch, so that survives a removal which has not seen it. In a cluster the key therefore has a note,
 //! whose siblings a removal takes as far as it has seen them:
 //!
-//! - The *anchor* is written once, and names a generation of the key.
+//! - The *anchor* is written once, and names a generation of the key. It has the hash of the first sketch.
 //! - An *addition* has the registers of one command, its generation, and the hash of the sketch that resulted. It is dropped once
 //!   no removal can be concurrent with it.
 //!
 //! If a sketch has outlived its anchor, only the additions that are left count. The next write stores that result.
 
-use crdt::reading;
+use std::cmp::Reverse;
+
+use crdt::rules::number;
 use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Observed, Write};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -24,8 +26,14 @@ const MAX_BYTES: usize = 4 * 1024;
 
 #[derive(Serialize, Deserialize)]
 enum Sibling {
-    Anchor { generation: u64 },
+    Anchor(Anchor),
     Addition(Addition),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Anchor {
+    generation: u64,
+    result_hash: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -42,7 +50,7 @@ pub(super) fn cell() -> CellId {
 /// The note of a key.
 #[derive(Default)]
 pub(super) struct Additions {
-    anchors: Vec<u64>,
+    anchors: Vec<Anchor>,
     /// The latest first.
     all: Vec<(Dot, Addition)>,
 }
@@ -50,10 +58,13 @@ pub(super) struct Additions {
 impl Additions {
     pub(super) fn of(found: &Found) -> Self {
         let mut additions = Self::default();
-        for sibling in found.cell(&cell()).map(|cell| reading::siblings(&cell.live)).unwrap_or_default() {
-            match postcard::from_bytes(&sibling.value) {
-                Ok(Sibling::Anchor { generation }) => additions.anchors.push(generation),
-                Ok(Sibling::Addition(addition)) => additions.all.push((*sibling.dot, addition)),
+        // Equal entries are listed too, because a write must replace each of them.
+        let mut entries: Vec<_> = found.cell(&cell()).into_iter().flat_map(|cell| cell.live.iter()).collect();
+        entries.sort_by_key(|(dot, entry)| Reverse((entry.at, **dot)));
+        for (dot, entry) in entries {
+            match postcard::from_bytes(number::value(dot, entry).unwrap_or_default()) {
+                Ok(Sibling::Anchor(anchor)) => additions.anchors.push(anchor),
+                Ok(Sibling::Addition(addition)) => additions.all.push((*dot, addition)),
                 // It is of a later release.
                 Err(_) => {}
             }
@@ -62,7 +73,7 @@ impl Additions {
     }
 
     fn is_orphan(&self, addition: &Addition) -> bool {
-        !self.anchors.contains(&addition.generation)
+        self.anchors.iter().all(|anchor| anchor.generation != addition.generation)
     }
 
     /// Returns whether the key was removed beside an addition.
@@ -80,7 +91,8 @@ impl Additions {
             let hash = xxh3_64(&sibling);
             let writers: Vec<&Addition> =
                 self.all.iter().map(|(_, it)| it).filter(|it| it.result_hash == hash).collect();
-            if writers.is_empty() || !writers.iter().all(|writer| self.is_orphan(writer)) {
+            let has_anchor = self.anchors.iter().any(|anchor| anchor.result_hash == hash);
+            if has_anchor || writers.is_empty() || !writers.iter().all(|writer| self.is_orphan(writer)) {
                 surviving.push(sibling);
                 continue;
             }
@@ -118,10 +130,13 @@ impl Additions {
 
         // No removal can take a new anchor and leave its sketch, so that needs no addition.
         let sibling = match self.anchors.first() {
-            Some(&generation) => {
+            Some(&Anchor { generation, .. }) => {
                 Sibling::Addition(Addition { generation, result_hash, registers: added.to_bytes().into() })
             }
-            None => Sibling::Anchor { generation: xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0) },
+            None => Sibling::Anchor(Anchor {
+                generation: xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0),
+                result_hash,
+            }),
         };
         keys.write(key, &Write::PutObserved(cell(), vec![encode(&sibling)], Box::new(replaced))).map(drop)
     }
