@@ -115,6 +115,8 @@ pub struct Worker {
     reported_busy_ms: u64,
     /// The bytes that wait for the disk, as of the last event.
     backlog_bytes: usize,
+    /// Whether its core knows that a slot move is under way.
+    has_keys_in_transit: bool,
     /// The stand-in bytes last reported.
     stand_in_bytes: u64,
     /// The same for the writes that wait for earlier ones.
@@ -188,6 +190,7 @@ impl Worker {
             jobs: Vec::new(),
             cross_slot_calls: Vec::new(),
             backlog_bytes: 0,
+            has_keys_in_transit: false,
             writers: foldhash::HashMap::default(),
             ready_answers: VecDeque::new(),
             is_delivering: false,
@@ -245,6 +248,11 @@ impl Worker {
         }
         let Shard { core, disk, .. } = &mut *shard;
         disk.store.prefix_removals = self.node.prefix_removals();
+        // A move can export its first keys before the next tick, and a sweep can follow any event.
+        if self.node.slots.is_in_transit() != self.has_keys_in_transit {
+            self.has_keys_in_transit = !self.has_keys_in_transit;
+            core.set_exporting_partitions(self.node.slots.exporting_partitions());
+        }
         let result = work(&mut core.turn(now, &disk.store, &mut self.actions));
         self.shorts.briefs.extend(core.take_briefs());
         self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, writer);
