@@ -39,7 +39,7 @@ pub(crate) struct Stamp {
     pub(crate) is_saved: bool,
 }
 
-/// What changes a user.
+/// The source of a change to a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Editor {
     /// `ACL LOAD` undoes its changes.

@@ -143,7 +143,7 @@ impl Rules {
     }
 
     pub(crate) fn gather(&mut self, set: &KeySet, origin: Origin) {
-        // The automatic rule for all keys ends when the cluster grows, so narrower ones are kept beside it.
+        // `DOT.SLOTS SPREAD` ends the automatic rule for all keys, so narrower ones are kept beside it.
         let is_covered = self.gathered.contains_key(set) || self.lasting().gathering(set).is_some();
         // An operator adopts an automatic rule.
         if !is_covered || (origin == Origin::Operator && self.gathered.contains_key(set)) {
