@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The tests install Debian's packages as root, and make network namespaces and a tmpfs.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 4g
     steps:
       - uses: actions/checkout@v4
@@ -26,7 +26,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -37,7 +37,6 @@ jobs:
           # .ci/run keeps the long tier's files there if it has 2 GiB free, and may hold programs.
           mount -o remount,exec /dev/shm
           rustup component add clippy rustfmt
-          npm install --global npm@11
       - run: .ci/run
 
   other-systems:
@@ -52,7 +51,7 @@ jobs:
     runs-on: ${{ matrix.system }}
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
@@ -60,7 +59,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
-      - run: rustup toolchain install 1.95 --profile minimal --target wasm32-unknown-unknown
+          node-version: 26
+      - run: rustup toolchain install 1.100 --profile minimal --target wasm32-unknown-unknown
       - run: cargo test ${{ matrix.packages }} --all-features
       - run: cargo xtask js

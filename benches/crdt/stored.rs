@@ -85,7 +85,7 @@ pub(crate) fn stored_add() {
         let mut file = std::fs::File::create(folder.path().join("peer")).expect("a file");
         let start = Instant::now();
         peer_add(&mut peer, 1, element(ELEMENTS + n));
-        let bytes = postcard::to_allocvec(&peer).expect("it can be written");
+        let bytes = postcard::to_vec(&peer).expect("it can be written");
         file.write_all(&bytes).expect("the write succeeds");
         peer_bytes = bytes.len();
         start.elapsed().as_nanos() as f64
@@ -187,10 +187,10 @@ pub(crate) fn set_bytes() {
         let _ = ours.edit(|set| set.add(element)).expect("a dot can be minted");
         peer_add(&mut peer, 1, element);
     }
-    let peer = postcard::to_allocvec(&peer).expect("it can be written").len();
+    let peer = postcard::to_vec(&peer).expect("it can be written").len();
     let each = |bytes: usize| bytes as f64 / ELEMENTS as f64;
     print("set-bytes-per-element", (each(ours.state().to_bytes().len()), each(peer)));
     let scattered = set_of(1, 0..ELEMENTS).state().to_bytes().len();
-    let peer = postcard::to_allocvec(&peer_set_of(1, 0..ELEMENTS)).expect("it can be written").len();
+    let peer = postcard::to_vec(&peer_set_of(1, 0..ELEMENTS)).expect("it can be written").len();
     print("set-bytes-per-element/any-u64", (each(scattered), each(peer)));
 }

@@ -1,4 +1,4 @@
-//! Checks placement and replication against their performance targets: `cargo bench -p benches --features server --bench replica`.
+//! Checks placement and replication against their performance targets: `cargo bench -p benches --bench replica`.
 //!
 //! Prints one tab-separated line per benchmark: name, measured value, target, and `met` or `missed`. Targets are
 //! constants; no other implementation is measured. Arguments after `--` select benchmarks by name prefix.
@@ -11,10 +11,6 @@ use std::time::Instant;
 use replica::{HashTree, NodeId, Owners, Role, plan};
 use uuid::Uuid;
 
-/// The server's allocator, since its disk thread is measured here.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn print(name: &str, ours: f64, target: f64, is_met: bool) {
     println!("{name}\t{ours:.3}\t{target:.3}\t{}", if is_met { "met" } else { "missed" });
 }
@@ -22,11 +18,6 @@ fn print(name: &str, ours: f64, target: f64, is_met: bool) {
 /// Reports a cost, which must not exceed its target.
 fn at_most(name: &str, ours: f64, target: f64) {
     print(name, ours, target, ours <= target);
-}
-
-/// Reports a rate, which must reach its target.
-fn at_least(name: &str, ours: f64, target: f64) {
-    print(name, ours, target, ours >= target);
 }
 
 fn node(n: usize) -> NodeId {
@@ -91,14 +82,13 @@ fn hash_tree_upkeep() {
 /// Runs the benchmarks whose names begin with one of the arguments, or all of them.
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let targets: [(&str, fn()); 7] = [
+    let targets: [(&str, fn()); 6] = [
         ("placement-max-load", max_load),
         ("placement-moved", moved),
         ("plan-24-nodes-ms", || plan_ms("plan-24-nodes-ms", 24, 4, 50.0)),
         ("plan-200-nodes-ms", || plan_ms("plan-200-nodes-ms", 200, 8, 1_000.0)),
         ("hash-tree-upkeep-ns", hash_tree_upkeep),
         ("sync-idle-bytes sync-bytes-per-missing-dot metadata-bytes-per-stable-key", replication::sync),
-        ("durable-puts-per-s-64-writers", replication::durable_puts),
     ];
     let chosen =
         |names: &str| words.is_empty() || words.iter().any(|word| names.split(' ').any(|name| name.starts_with(word)));

@@ -50,12 +50,10 @@ fn load(path: &str) -> Outcome<Device> {
 /// Stores a batch in one transaction. An app can update tables of its own in it too.
 fn save(database: &mut Connection, batch: &Batch<'_, String, String>) -> Outcome {
     let transaction = database.transaction()?;
-    transaction.execute("REPLACE INTO header VALUES (0, ?1)", [postcard::to_allocvec(batch.header())?])?;
+    transaction.execute("REPLACE INTO header VALUES (0, ?1)", [postcard::to_vec(batch.header())?])?;
     for (title, row) in batch.rows() {
         match row {
-            Some(row) => {
-                transaction.execute("REPLACE INTO notes VALUES (?1, ?2)", (title, postcard::to_allocvec(row)?))?
-            }
+            Some(row) => transaction.execute("REPLACE INTO notes VALUES (?1, ?2)", (title, postcard::to_vec(row)?))?,
             None => transaction.execute("DELETE FROM notes WHERE title = ?1", [title])?,
         };
     }

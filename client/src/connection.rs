@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crdt::hub::{ProblemKind, SUBPROTOCOL, Status};
+use crdt::hub::{Problem, ProblemKind, SUBPROTOCOL, Status, UPLOAD_IN_ORDER};
 use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -18,6 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, client_async_tls_with_config};
 
+use crate::copies::Copies;
 use crate::document::{Replica, State};
 use crate::listing::Listing;
 use crate::transport::{ByteStream, run_on};
@@ -33,6 +34,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// The message that ends a subscription.
 const CLOSE: &[u8] = &[1];
+/// The code with which a node closes the connection of a token that it does not accept.
+const UNAUTHORIZED: u16 = 4001;
 
 type Socket = WebSocketStream<MaybeTlsStream<Box<dyn ByteStream>>>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -49,15 +52,23 @@ pub(crate) async fn run(shared: Arc<Shared>, options: Options, mut is_online: wa
             _ = stay_connected(&shared, &options) => {}
             _ = is_online.changed() => {}
         }
+        Copies::set_refusal(&shared.copies, None);
     }
 }
 
 async fn stay_connected(shared: &Shared, options: &Options) {
     let (mut failures, mut patience) = (0, SILENT_TIME);
+    let mut tries_since_refusal = 0;
     for node in options.nodes.iter().cycle() {
         let began = Instant::now();
         let Err(why) = use_node(node, shared, options, &mut patience).await;
         *lock(&shared.error) = Some(format!("{node}: {why}"));
+        let refusal = why.downcast_ref::<Problem>().filter(|problem| problem.kind == ProblemKind::Forbidden);
+        // Another node that is down does not make the token any better, so only a whole round without a refusal ends one.
+        tries_since_refusal = if refusal.is_some() { 0 } else { tries_since_refusal + 1 };
+        if refusal.is_some() || tries_since_refusal >= options.nodes.len() {
+            Copies::set_refusal(&shared.copies, refusal.cloned());
+        }
         failures = if began.elapsed() > LONGEST_PAUSE { 0 } else { failures + 1 };
         sleep(pause(failures / options.nodes.len())).await;
     }
@@ -154,6 +165,8 @@ async fn carry(
         next: 0,
         retry_at: None,
         retries: 0,
+        has_heard: false,
+        is_ordered: false,
     };
     let write = async {
         while let Some(message) = outgoing.recv().await {
@@ -196,6 +209,9 @@ struct Subscriptions<'s> {
     /// The time at which failed documents are opened again, and how often they have been.
     retry_at: Option<Instant>,
     retries: usize,
+    /// Whether the node has sent any message, and whether it has asked for the edits in their order.
+    has_heard: bool,
+    is_ordered: bool,
 }
 
 impl Subscriptions<'_> {
@@ -266,8 +282,10 @@ impl Subscriptions<'_> {
         let open = lock(&self.shared.copies).syncing();
         self.update_listings()?;
         self.end(|replica, _| !open.contains_key(&replica.key));
+        let limits = self.is_ordered.then(|| Copies::limits(&self.shared.copies, &open));
         open.values().try_for_each(|replica| {
             replica.with(|state| {
+                state.device.hold_edits_after(limits.as_ref().map(|limits| limits.of(&replica.key)));
                 if state.handle.is_none() {
                     let handle = self.new_handle()?;
                     self.by_handle.insert(*state.handle.insert(handle), Arc::clone(replica));
@@ -284,10 +302,18 @@ impl Subscriptions<'_> {
         for message in arrived {
             let bytes = match message.ok_or("the connection was closed")?? {
                 Message::Binary(bytes) => bytes,
+                // A token that expires later is followed by a new one, if there is one.
+                Message::Close(Some(frame)) if u16::from(frame.code) == UNAUTHORIZED && !self.has_heard => {
+                    return Err(ProblemKind::Forbidden.because(frame.reason.as_str()).into());
+                }
                 Message::Close(Some(frame)) => return Err(frame.reason.as_str().into()),
                 _ => continue,
             };
             *lock(&self.shared.error) = None;
+            if !std::mem::replace(&mut self.has_heard, true) {
+                Copies::set_refusal(&self.shared.copies, None);
+            }
+            self.is_ordered |= bytes == UPLOAD_IN_ORDER;
             let Some((handle, message)) = bytes.split_first_chunk() else { continue };
             if let Some(replica) = self.by_handle.get(&u16::from_le_bytes(*handle)) {
                 touched
@@ -303,10 +329,12 @@ impl Subscriptions<'_> {
         for (replica, messages) in touched.into_values() {
             replica.with(|state| {
                 messages.iter().for_each(|message| state.device.receive(message));
-                self.poll(state);
+                if !self.is_ordered {
+                    self.poll(state);
+                }
             });
         }
-        if lock(&self.shared.copies).has_transfers() { self.update() } else { Ok(()) }
+        if self.is_ordered || lock(&self.shared.copies).has_transfers() { self.update() } else { Ok(()) }
     }
 
     /// Opens the failed documents and collections again, at another node if this one cannot serve them.

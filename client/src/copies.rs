@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
-use crdt::hub::{Content, ProblemKind, Status};
+use crdt::hub::{Content, Problem, ProblemKind, Status};
 use crdt::{Directory, OpenError, Storage as _};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Notify, watch};
@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use crate::document::{Document, Replica, State};
 use crate::files::Files;
 use crate::listing::Listing;
+use crate::order::{Limits, Order};
 use crate::{hex, lock};
 
 /// The file in a document's directory that holds its key.
@@ -28,6 +29,9 @@ pub(crate) struct Wake {
     pub(crate) signal: Notify,
     /// The keys whose copies may have unsent edits, or be stale.
     edited: Mutex<BTreeSet<String>>,
+    pub(crate) order: Order,
+    /// The reason for which the last node has refused the token, until one answers.
+    pub(crate) refusal: Mutex<Option<Problem>>,
     /// The open collections.
     pub(crate) listings: Mutex<Vec<Arc<Listing>>>,
     /// Whether the client was dropped, so that nothing will sync any more.
@@ -196,6 +200,7 @@ impl Copies {
 
     fn follow(&mut self, key: &str, replica: Arc<Replica>) {
         self.transfers.remove(key);
+        self.wake.order.forget(key);
         self.open.insert(key.to_owned(), replica);
         self.wake.listings_of(key).for_each(|listing| listing.with(|state| _ = state.open.insert(key.to_owned())));
         self.wake.signal.notify_one();
@@ -221,6 +226,7 @@ impl Copies {
         let listing = Arc::new(Listing::open(prefix, &this.directory.join(format!("list-{}", name_of(prefix))))?);
         let open: Vec<_> = this.open.values().filter(|replica| replica.key.starts_with(prefix)).cloned().collect();
         listing.with(|state| state.open = open.iter().map(|replica| replica.key.clone()).collect());
+        listing.with(|state| state.refusal.clone_from(&lock(&this.wake.refusal)));
         lock(&this.wake.listings).push(Arc::clone(&listing));
         this.wake.signal.notify_one();
         // An edit's closure holds its document, and may call the client.
@@ -233,6 +239,42 @@ impl Copies {
 
     pub(crate) fn has_transfers(&self) -> bool {
         !self.transfers.is_empty()
+    }
+
+    /// Notes that a node has refused the token, or that this is no longer so, and tells the open documents and collections.
+    pub(crate) fn set_refusal(copies: &Mutex<Self>, refusal: Option<Problem>) {
+        let this = lock(copies);
+        if std::mem::replace(&mut *lock(&this.wake.refusal), refusal.clone()) == refusal {
+            return;
+        }
+        let open: Vec<_> = this.open.values().cloned().collect();
+        let listings = lock(&this.wake.listings).clone();
+        // An edit's closure holds its document, and may call the client.
+        drop(this);
+        open.iter().for_each(|replica| replica.with(|_| ()));
+        listings.iter().for_each(|listing| listing.with(|state| state.refusal.clone_from(&refusal)));
+    }
+
+    /// Returns how far the copies that sync may upload, and starts the transfer of the oldest edit if that has none.
+    pub(crate) fn limits(copies: &Mutex<Self>, syncing: &HashMap<String, Arc<Replica>>) -> Limits {
+        let wake = Arc::clone(&lock(copies).wake);
+        let mut limits = wake.order.limits();
+        let oldest_ms = |replica: &Replica| replica.with(|state| state.device.oldest_unsent_ms());
+        syncing.iter().for_each(|(key, replica)| limits.add(key, oldest_ms(replica)));
+        let waiting: Vec<String> =
+            lock(&wake.edited).iter().filter(|key| !syncing.contains_key(*key)).cloned().collect();
+        for key in waiting {
+            let read = || lock(copies).load(&key).ok();
+            limits.add(&key, wake.order.oldest_of_closed(&key, || oldest_ms(&*read()?)));
+        }
+        if let Some(first) = limits.first().filter(|key| !syncing.contains_key(*key)) {
+            let mut this = lock(copies);
+            if !this.open.contains_key(first) && lock(&wake.edited).remove(first) {
+                this.start_transfer(first.to_owned());
+            }
+            wake.signal.notify_one();
+        }
+        limits
     }
 
     /// Ends the transfers that are done, starts others, and returns the copies that must sync now.
@@ -258,6 +300,7 @@ impl Copies {
     }
 
     fn start_transfer(&mut self, key: String) {
+        self.wake.order.forget(&key);
         let report_of =
             |listing: Arc<Listing>| listing.with(|state| state.stale.get(&key).copied()).map(|it| (listing, it));
         let reports: Vec<_> = self.wake.listings_of(&key).filter_map(report_of).collect();

@@ -103,6 +103,7 @@ impl Replica {
             Err(OpenError::OtherType { .. }) => (files.open::<Untyped>(false)?, TypeId::of::<Untyped>()),
             json => (json?, TypeId::of::<Json>()),
         };
+        device.share_clock(&wake.order.clock);
         let (changes, status) = (device.subscribe(), device.status());
         let progress = watch::Sender::new((device.unsent(), status.clone()));
         let rejected_ids = device.rejected_ids();
@@ -148,6 +149,7 @@ impl Replica {
                     }
                     opened => opened?,
                 };
+                state.device.share_clock(&self.wake.order.clock);
                 (state.changes, state.handle) = (state.device.subscribe(), None);
                 Ok::<_, OpenError>(())
             })?;
@@ -166,6 +168,7 @@ impl Replica {
     /// Runs `work`, and uploads what it has changed.
     pub(crate) fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let result = self.with(work);
+        self.wake.order.forget(&self.key);
         self.wake.edited(self.key.clone());
         result
     }
@@ -174,14 +177,20 @@ impl Replica {
         self.progress.borrow().clone()
     }
 
+    /// Returns the status for the app. A copy is not offline if a node has refused the token.
+    fn shown(&self, status: Status) -> Status {
+        if status == Status::Offline { lock(&self.wake.refusal).clone().map_or(status, Status::Failed) } else { status }
+    }
+
     /// Runs `work`, and sends the events that it causes.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let state = &mut *lock(&self.state);
         let result = work(state);
         self.progress.send_replace((state.device.unsent(), state.device.status()));
         let mut events: Vec<Event> = state.changes.try_iter().map(Event::Changed).collect();
-        if state.status != state.device.status() {
-            state.status = state.device.status();
+        let status = self.shown(state.device.status());
+        if state.status != status {
+            state.status = status;
             events.push(Event::Status(state.status.clone()));
             self.status_changed.notify_all();
         }
@@ -409,6 +418,22 @@ impl<C: Content + 'static> Document<C> {
         self.replica.change(State::delete)
     }
 
+    /// Brings back a deleted document by uploading this copy, with its unsent edits. Returns `false` if the status is not
+    /// [`Status::Deleted`], or the copy is empty, as it is after this device's own deletion.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn undelete(&self) -> Result<bool, DeviceError> {
+        self.replica.change(|state| {
+            let is_back = state.device.undelete()?;
+            // The subscription belongs to the deleted document.
+            if is_back {
+                state.handle = None;
+            }
+            Ok(is_back)
+        })
+    }
+
     /// Returns the edits that will never sync: those that the backend has refused, and those that a deletion has stranded. They
     /// stay on disk until they are [dismissed](Self::dismiss_rejected). [`Event::Rejected`] tells of new ones.
     #[must_use]
@@ -456,7 +481,7 @@ impl<C: Content + 'static> Document<C> {
     /// Returns the sync state.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.replica.progress().1
+        self.replica.shown(self.replica.progress().1)
     }
 
     /// Waits until the status is [`Status::Synced`].
@@ -468,7 +493,7 @@ impl<C: Content + 'static> Document<C> {
         let waited = self.replica.status_changed.wait_timeout_while(lock(&self.replica.state), timeout, is_pending);
         match &waited.unwrap_or_else(PoisonError::into_inner).0.status {
             Status::Synced => Ok(()),
-            other => Err(other.clone()),
+            other => Err(self.replica.shown(other.clone())),
         }
     }
 

@@ -8,6 +8,7 @@ mod document;
 mod files;
 mod listing;
 mod options;
+mod order;
 mod subscribers;
 mod token;
 mod transport;

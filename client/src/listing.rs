@@ -68,6 +68,8 @@ pub(crate) struct State {
     /// Whether the cursor is of this subscription, and so of the current token.
     has_page: bool,
     pub(crate) status: Status,
+    /// The reason for which the last node has refused the token.
+    pub(crate) refusal: Option<Problem>,
     pub(crate) subscribers: Subscribers<CollectionEvent>,
 }
 
@@ -96,6 +98,7 @@ impl Listing {
             feed,
             has_page: false,
             status,
+            refusal: None,
             subscribers,
         };
         let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -111,6 +114,7 @@ impl Listing {
         let result = work(state);
         let waits = state.stale.keys().any(|key| !state.open.contains(key));
         let status = if state.feed == Status::Synced && waits { Status::Syncing } else { state.feed.clone() };
+        let status = state.refusal.clone().map_or(status, Status::Failed);
         if status != state.status {
             state.status = status.clone();
             state.subscribers.send(&CollectionEvent::Status(status));

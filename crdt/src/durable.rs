@@ -3,6 +3,7 @@
 mod defaults;
 #[cfg(feature = "hub")]
 mod device_support;
+pub(crate) mod edit_clock;
 mod initialize;
 mod log;
 pub(crate) mod migration;
@@ -23,6 +24,7 @@ use causal::{ActorId, Lease, Leased, Minter};
 use crate::bytes::change::{ChangeEvent, Changes};
 use crate::bytes::units::Units;
 use crate::durable::defaults::Overlay;
+use crate::durable::edit_clock::EditClock;
 use crate::durable::log::{Contents, Log, Record};
 use crate::durable::migration::upkeep::Upkeep;
 use crate::durable::options::{OpenError, Options};
@@ -33,7 +35,7 @@ use crate::kernel::runs::overlap;
 use crate::kernel::stable::Keep;
 use crate::kernel::store::Purpose;
 use crate::kernel::undo::{Direction, Effect, UndoStack};
-use crate::sync::history::{Advance, History, Update, Version};
+use crate::sync::history::{Advance, History, Source, Update, Version};
 use crate::sync::{Connection, Syncable};
 use crate::{Delta, Digest, Edit, Error, Replica, State, StoreBytes, SyncError};
 
@@ -74,17 +76,11 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     yielding: Yielding<S>,
     /// Whether it is a device, which leaves most repairs to its node.
     has_node: bool,
+    /// For a device: the time of the latest edit of any document of its client.
+    edit_clock: EditClock,
     migrations: Upkeep,
     /// The number of times that what it shows has changed without a change in its history.
     jumps: u64,
-}
-
-/// The origin of a delta. An edit is made on the defaults that show, and the others on the stored state alone.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Edit,
-    Undo,
-    Repair,
 }
 
 /// The parts of the state before the deferred edits that a rebase of them needs.
@@ -162,7 +158,7 @@ where
     /// # Errors
     /// [`OpenError`]. No data is changed then.
     pub fn open_with(storage: T, mut options: Options) -> Result<Self, OpenError> {
-        let (log, Contents { id, state, history, dropped_bytes }) = Log::open(storage, options.salvages)?;
+        let (log, Contents { id, state, history, dropped_bytes }) = Log::open(storage, &options)?;
         let (is_new, id) = (id.is_none(), id.map_or_else(&mut options.new_actor, Ok)?);
         let minter = minter(id, &state);
         let replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
@@ -184,6 +180,7 @@ where
             defaults,
             yielding: Yielding::new(),
             has_node,
+            edit_clock: EditClock::default(),
             migrations: Upkeep::default(),
             jumps: 0,
         };
@@ -387,7 +384,7 @@ where
         if !delta.is_empty() {
             let wall_ms = (self.options.clock)();
             self.observe_migrations(delta);
-            self.store_own(delta, wall_ms)?;
+            self.store_own(delta, Source::Edit, wall_ms)?;
             self.take(delta);
         }
         self.repair()
@@ -461,11 +458,11 @@ where
     /// Stores a delta in one change with the defaults that show, and merges those.
     fn store_with_defaults(&mut self, delta: &Delta<S>, wall_ms: u64) -> Result<(), Error<A>> {
         let Some(defaults) = self.defaults.as_ref().filter(|it| !it.pending.is_empty()) else {
-            return self.store_own(delta, wall_ms);
+            return self.store_own(delta, Source::Edit, wall_ms);
         };
         let mut both = defaults.pending.clone();
         both.group(delta)?;
-        self.store_own(&both, wall_ms)?;
+        self.store_own(&both, Source::Edit, wall_ms)?;
         self.merge_pending_defaults();
         Ok(())
     }
@@ -485,7 +482,7 @@ where
         if source == Source::Edit {
             self.store_with_defaults(&delta, wall_ms)
         } else {
-            self.store_own(&delta, wall_ms)
+            self.store_own(&delta, source, wall_ms)
         }?;
         let has_events = !self.show_apart(&delta, true) && !self.subscribers.is_empty();
         let changes = has_events.then(|| self.state().effect(&delta, Purpose::Events));
@@ -510,10 +507,17 @@ where
     }
 
     /// Stores a delta that is about to be merged as this actor's next change.
-    fn store_own(&mut self, delta: &Delta<S>, wall_ms: u64) -> Result<(), Error<A>> {
+    fn store_own(&mut self, delta: &Delta<S>, source: Source, wall_ms: u64) -> Result<(), Error<A>> {
         let actor = self.replica.actor();
-        let at_ms = if self.has_node { self.history.time_after_all(actor, wall_ms) } else { wall_ms };
-        let change = self.history.next(actor, at_ms, delta.to_bytes());
+        let mut at_ms = wall_ms;
+        if self.has_node {
+            at_ms =
+                self.edit_clock.tick(self.history.time_after_all(actor, wall_ms), self.history.version.of(actor).at_ms);
+        }
+        let mut change = self.history.next(actor, at_ms, delta.to_bytes());
+        if self.has_node {
+            change.source = source;
+        }
         if let Some(deferral) = &mut self.deferral {
             if !self.log.has_deferred() {
                 deferral.last_dot = self.replica.state().context().max(self.replica.actor());

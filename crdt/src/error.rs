@@ -52,7 +52,7 @@ pub enum Error<A> {
     /// A token's client, or the sender of a digest, has seen writes that this replica lacks. Merge those first.
     Behind,
     /// The object has changed since the token was issued, and the edit cannot apply to what the client saw. Read again.
-    /// Also, an edit of a [`Tree`](crate::Tree) names a node or a conflict that is not there.
+    /// Also, an edit of a [`Tree`](crate::Tree) names a node that is not there, or an edit names such a conflict.
     Stale,
 }
 

@@ -22,6 +22,8 @@ mod message;
 mod metadata;
 #[cfg(any(unix, windows))]
 mod moved_writes;
+#[cfg(any(unix, windows))]
+mod news;
 mod problem;
 mod rebase;
 mod rejected;
@@ -29,14 +31,16 @@ mod rejected;
 mod review;
 mod subscription;
 mod typed;
+mod withdrawal;
 
+pub use crate::durable::edit_clock::EditClock;
 pub use content::Content;
 pub use device::{Device, DeviceError, Peer, Status};
 #[cfg(any(unix, windows))]
 pub use document::Hub;
 #[cfg(any(unix, windows))]
 pub use merged::{Author, Horizon, Part};
-pub use message::{Lives, MAX_PRESENCE_BYTES, SUBPROTOCOL, Secret};
+pub use message::{Lives, MAX_PRESENCE_BYTES, SUBPROTOCOL, Secret, UPLOAD_IN_ORDER};
 pub use problem::{Problem, ProblemKind};
 pub use rejected::{RejectedChange, RejectedEdit, RejectionCause};
 #[cfg(any(unix, windows))]

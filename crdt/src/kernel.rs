@@ -9,6 +9,8 @@ pub(crate) mod lattice;
 pub(crate) mod rebase;
 pub(crate) mod renaming;
 pub(crate) mod repair;
+#[cfg(feature = "hub")]
+pub(crate) mod replay;
 pub(crate) mod replica;
 pub(crate) mod runs;
 pub(crate) mod session;

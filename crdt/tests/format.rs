@@ -300,7 +300,7 @@ fn serde_uses_text_for_readable_formats_and_bytes_for_binary_ones() {
     let json = serde_json::to_string(set.state()).unwrap();
     assert!(json.starts_with('"') && json.len() < 60, "{json}");
     assert_eq!(serde_json::from_str::<State<AwSet<u64, String>>>(&json).unwrap(), *set.state());
-    let binary = postcard::to_allocvec(&(set.state(), &delta)).unwrap();
+    let binary = postcard::to_vec(&(set.state(), &delta)).unwrap();
     type Tags = AwSet<u64, String>;
     let read: (State<Tags>, Delta<Tags>) = postcard::from_bytes(&binary).unwrap();
     assert_eq!(read, (set.state().clone(), delta));

@@ -3,6 +3,7 @@ import { Connection, type ConnectionOptions } from "./connection.js";
 import { Document, type Initial, type Saved, type View } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { type Json, init, initTyped, typedEngine } from "./engine.js";
+import { Order } from "./order.js";
 import { every, isHidden } from "./page.js";
 import type { RejectedEdit } from "./rejected.js";
 import { type Log, type Storage, type StorageEvent, withoutEmptyWrite } from "./storage.js";
@@ -50,9 +51,6 @@ function isDocument(key: string): boolean {
 
 /** The documents in one storage, and their connection to a cluster. It reconnects with backoff, and fails over between nodes. */
 export class Client extends Emitter<ClientEvents> {
-  /** @internal The WebSocket class of a platform that has no global one. */
-  static fallback: ConnectionOptions["WebSocket"];
-
   /**
    * Whether the storage keeps its documents until the app or its user deletes them. If not, a browser may evict them, with any
    * edits that are not uploaded yet. Some browsers ask the user first, so this can take long.
@@ -73,15 +71,24 @@ export class Client extends Emitter<ClientEvents> {
   readonly #opening = new Map<string, Promise<Collection>>();
   readonly #collections = new Set<Collection>();
   readonly #uploads = new Uploads(
-    (key, connects, work) => this.#borrow(key, connects, work),
+    (key, connects, work) => this.#borrow(key, connects, work).catch((error: unknown) => (this.#order.skip(key), Promise.reject(error))),
     (key) => [...this.#collections].flatMap((collection) => collection.downloadOf(key) ?? []),
+    () => this.#order.proceed(),
   );
+
+  readonly #order: Order = new Order({
+    isOrdered: () => this.#connection.isOrdered,
+    closedKeys: () => this.#unsent.closedKeys,
+    read: (key) => this.#peek(key, () => {}),
+    upload: (key) => void (this.#documents.has(key) || this.#uploads.addFirst(key)),
+  });
 
   readonly #unsent = new Unsent(
     async () => (await (this.#storage.unsent?.() ?? this.#storage.keys())).filter(isDocument),
     (key) => this.#uploads.add(key),
   );
   #saved: Saved = "device";
+  #connectionState: ClientEvents["connection"] = {};
   #isErased = false;
   /** The functions that end the watching of the storage and the token, while the client is in use. */
   #stops: (() => void)[] = [];
@@ -90,12 +97,15 @@ export class Client extends Emitter<ClientEvents> {
     super();
     if (typeof options.storage?.open !== "function") throw new TypeError("the options need a storage, such as inIndexedDb(name)");
     this.#storage = options.storage;
-    this.#connection = new Connection({ WebSocket: Client.fallback, ...options }, (error) => {
-      [...this.#documents.values(), ...this.#views.values()].forEach((opening) => void opening.then((it) => it.reconnect(), () => {}));
+    const onChange = (error?: Error): void => {
+      this.#eachOpen((document) => document.reconnect());
       this.#uploads.setConnected(this.#connection.node !== undefined);
       this.#collections.forEach((collection) => collection.reconnect());
-      this.emit("connection", { node: this.#connection.node, error });
-    });
+      this.#showRefusal();
+      this.emit("connection", (this.#connectionState = { node: this.#connection.node, error }));
+    };
+    this.#connection = new Connection(options, onChange, () => this.#showRefusal());
+    this.#unsent.on("checked", () => this.#order.proceed());
     this.#unsent.on("change", () => {
       const saved = this.#unsent.savedOf("");
       if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
@@ -120,6 +130,11 @@ export class Client extends Emitter<ClientEvents> {
   /** How far the edits of all documents in the storage have come. */
   get saved(): Saved {
     return this.#saved;
+  }
+
+  /** The last `connection` event: the node, or the reason that there is none. */
+  get connection(): ClientEvents["connection"] {
+    return this.#connectionState;
   }
 
   get isErased(): boolean {
@@ -161,7 +176,7 @@ export class Client extends Emitter<ClientEvents> {
       this.#views.delete(key);
       void this.#inTurn(VIEW + key, () => closed).catch(() => {});
     };
-    const open = (): Promise<Document> => initTyped().then(() => Document.open(key, storage, () => this.#connection, onClose, typedEngine));
+    const open = (): Promise<Document> => initTyped().then(() => Document.open(key, storage, () => this.#connection, onClose, { engine: typedEngine }));
     const forget = (error: unknown): Promise<never> => (this.#views.delete(key), Promise.reject(error));
     if (!this.#views.has(key)) this.#views.set(key, this.#inTurn(VIEW + key, open).catch(forget));
     return (await this.#views.get(key)) as unknown as View<T>;
@@ -217,9 +232,19 @@ export class Client extends Emitter<ClientEvents> {
         this.#documents.delete(key);
         throw error;
       });
+      document.showRefusal(this.#connection.refusal);
       this.#collections.forEach((collection) => collection.watch(document));
       return document;
     });
+  }
+
+  #eachOpen(act: (document: Document) => void): void {
+    for (const opening of [...this.#documents.values(), ...this.#views.values()]) opening.then(act, () => {});
+  }
+
+  #showRefusal(): void {
+    this.#eachOpen((document) => document.showRefusal(this.#connection.refusal));
+    this.#collections.forEach((collection) => collection.showRefusal());
   }
 
   #openLog(key: string, onWrite: () => void): Promise<Log> {
@@ -233,7 +258,7 @@ export class Client extends Emitter<ClientEvents> {
     adapt = (log: Log): Log => log,
   ): Promise<Document> {
     const open: Storage["open"] = (...given) => this.#openLog(...given).then(adapt);
-    const document = await Document.open(key, { open, value: this.#storage.value }, connect, onClose);
+    const document = await Document.open(key, { open, value: this.#storage.value }, connect, onClose, { order: this.#order });
     document.on("written", () => this.#collections.forEach((collection) => collection.noteWrite(key)));
     // Otherwise every start would open it again.
     const isAllInCluster = document.unsent === 0 && document.rejected.length === 0;
@@ -247,6 +272,7 @@ export class Client extends Emitter<ClientEvents> {
     const document = this.#loaded.get(key);
     this.#loaded.delete(key);
     if (document) this.#unsent.release(document);
+    this.#order.proceed();
   }
 
   #inTurn<T>(key: string, work: () => Promise<T>): Promise<T> {
@@ -298,6 +324,7 @@ export class Client extends Emitter<ClientEvents> {
     const onEvent = (event: StorageEvent): void => {
       if (event.kind === "erase") return void this.#end();
       this.#unsent.noteWrites(event.keys);
+      this.#order.noteWrites(event.keys);
       if (event.keys.some(isDocument)) check();
     };
     const checkToken = (): void => void (this.#collections.size > 0 && !isHidden() && this.#connection.renewTokenSoon());

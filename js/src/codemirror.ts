@@ -96,7 +96,7 @@ export function sharedText<T, const P extends PathOf<T>>(document: Document<T>, 
     }),
     keymap.of(Object.entries(keys).map(([key, run]) => ({ key, run, preventDefault: true }))),
     EditorView.domEventHandlers({
-      beforeinput: ({ inputType }, view) => inputType.startsWith("history") && revert(inputType === "historyUndo" ? "undo" : "redo")(view),
+      beforeinput: ({ inputType }, view) => inputType.startsWith("history") && (!view.hasFocus || revert(inputType === "historyUndo" ? "undo" : "redo")(view)),
     }),
   ]);
 }

@@ -145,6 +145,11 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     if (!this.#closed) await this.#listing.commit();
   }
 
+  /** @internal Shows whether a node has refused the token. */
+  showRefusal(): void {
+    if (!this.#closed) this.#show();
+  }
+
   /** @internal Subscribes again, if there is a connection. */
   reconnect(): void {
     let { cursor } = this.#listing;
@@ -211,7 +216,8 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     const update = (): void => {
       if (document.isClosed) return void (this.#open.get(key)?.stop(), this.#sync(key), this.#show());
       // Between two tries, the document does not know its rights.
-      if (document.status.state !== "offline" || document.unsent > 0) isOffLimits = document.isOffLimits;
+      const hasNoNode = document.status.state === "offline" || this.host.connection.refusal !== undefined;
+      if (!hasNoNode || document.unsent > 0) isOffLimits = document.isOffLimits;
       const isThere = document.isThere && !isOffLimits;
       // The copy may be older than a change that the cursor has passed.
       const stale = (): Stale[] => (this.#listing.stale.has(key) ? [] : [[key, UNCHECKED]]);
@@ -299,7 +305,9 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     const { stale } = this.#listing;
     const waits = stale.size > [...this.#open.keys()].filter((key) => stale.has(key)).length;
     const uploads = this.host.unsent.statusOf(this.prefix);
-    const status: Status = this.#feed.state !== "synced" ? this.#feed : waits && uploads.state === "synced" ? { state: "syncing" } : uploads;
+    const { refusal } = this.host.connection;
+    const feed: Status = refusal === undefined ? this.#feed : { state: "failed", problem: "forbidden", message: refusal };
+    const status: Status = feed.state !== "synced" ? feed : waits && uploads.state === "synced" ? { state: "syncing" } : uploads;
     const saved = this.host.unsent.savedOf(this.prefix);
     if (saved !== this.#saved) this.emit("saved", (this.#saved = saved));
     if (status.state === "synced") this.#retries = 0;

@@ -8,6 +8,10 @@ const TOKEN_MS = 15_000;
 /** A node sends a heartbeat every ten seconds. The time doubles whenever it has passed: a large message may take longer. */
 const SILENT_MS = 25_000;
 const LONGEST_PAUSE_MS = 10_000;
+/** The code with which a node closes the connection of a token that it does not accept. */
+const UNAUTHORIZED = 4001;
+/** The message on the handle 0 with which a node asks for the edits of all documents in their order. */
+const UPLOAD_IN_ORDER = 1;
 
 /** Returns the pause after so many failures. It is random, so that the devices of a lost node do not return at once. */
 export function pauseMs(failures: number): number {
@@ -58,11 +62,17 @@ export class Connection {
   #renewalMs = 0;
   /** The URL of the node, while connected. */
   node?: string;
+  /** Whether that node has asked for the edits in their order. */
+  isOrdered = false;
+  /** The reason for which a node has refused the token, until one answers. */
+  refusal?: string;
+  #triesSinceRefusal = 0;
 
-  /** `onChange` is called when the connection opens, and when it fails or ends. */
+  /** `onChange` is called when the connection opens, and when it fails or ends. `onAccepted` is called when a refusal ends. */
   constructor(
     private readonly options: ConnectionOptions,
     private readonly onChange: (error?: Error) => void,
+    private readonly onAccepted: () => void,
   ) {
     const other = options.nodes.find((node) => !/^wss?:\/\/./.test(node));
     if (other !== undefined) throw new TypeError(`${JSON.stringify(other)} is not a URL such as ws://127.0.0.1:8001/sync`);
@@ -71,7 +81,7 @@ export class Connection {
 
   setOnline(isWanted: boolean): void {
     if (isWanted === this.#isWanted) return;
-    [this.#isWanted, this.#failures] = [isWanted, 0];
+    [this.#isWanted, this.#failures, this.refusal] = [isWanted, 0, undefined];
     globalThis[isWanted ? "addEventListener" : "removeEventListener"]?.("online", this.#onNetwork);
     if (isWanted) void this.#connect();
     else this.#end();
@@ -148,7 +158,9 @@ export class Connection {
     this.#after(CONNECT_MS, () => this.#fail("the node does not answer"));
     this.#socket.binaryType = "arraybuffer";
     this.#socket.onerror = ifCurrent((event) => this.#fail((event as Partial<ErrorEvent>).message ?? "the connection has failed"));
-    this.#socket.onclose = ifCurrent((event) => this.#fail(event.reason || "the connection was closed"));
+    let hasHeard = false;
+    // A token that expires later is followed by a new one, if there is one.
+    this.#socket.onclose = ifCurrent(({ code, reason }) => this.#fail(reason || "the connection was closed", code === UNAUTHORIZED && !hasHeard));
     this.#socket.onopen = ifCurrent(() => {
       this.node = url;
       this.#heard();
@@ -156,8 +168,15 @@ export class Connection {
     });
     this.#socket.onmessage = ifCurrent((event) => {
       const bytes = new Uint8Array(event.data as ArrayBuffer);
+      const handle = bytes[0]! | (bytes[1]! << 8);
       this.#heard();
-      if (bytes.length > 2) this.#receivers.get(bytes[0]! | (bytes[1]! << 8))?.(bytes.subarray(2));
+      hasHeard = true;
+      if (this.refusal !== undefined) {
+        this.refusal = undefined;
+        this.onAccepted();
+      }
+      this.isOrdered ||= handle === 0 && bytes[2] === UPLOAD_IN_ORDER;
+      if (bytes.length > 2) this.#receivers.get(handle)?.(bytes.subarray(2));
     });
   }
 
@@ -173,11 +192,16 @@ export class Connection {
     clearTimeout(this.#timer);
     this.#socket?.close();
     [this.#socket, this.node, this.#receivers, this.#handles] = [undefined, undefined, new Map(), 0];
+    this.isOrdered = false;
     if (error) this.#after(pauseMs(Math.floor(this.#failures / this.options.nodes.length)), () => void this.#connect());
     this.onChange(error);
   }
 
-  #fail(why: string): void {
+  #fail(why: string, isRefusal = false): void {
+    // Another node that is down does not make the token any better, so only a whole round without a refusal ends one.
+    this.#triesSinceRefusal = isRefusal ? 0 : this.#triesSinceRefusal + 1;
+    if (isRefusal) this.refusal = why;
+    else if (this.#triesSinceRefusal >= this.options.nodes.length) this.refusal = undefined;
     const error = new Error(`${this.options.nodes[this.#node]}: ${why}`);
     this.#node = (this.#node + 1) % this.options.nodes.length;
     this.#failures = Date.now() - this.#beganMs > LONGEST_PAUSE_MS ? 0 : this.#failures + 1;

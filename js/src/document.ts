@@ -3,9 +3,10 @@ import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
 import { type Engine, type Json, type JsonInput, type Response, concat, jsonEngine, parse, stringify } from "./engine.js";
+import type { Order } from "./order.js";
 import { isLeaving, onLeave } from "./page.js";
 import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
-import type { RejectedEdit } from "./rejected.js";
+import { type RejectedEdit, withWords } from "./rejected.js";
 import { type Log, Overtaken, type Rescued, type Storage, type Summary, type Unread } from "./storage.js";
 
 export type { Change } from "./changes.js";
@@ -148,6 +149,10 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   #snapshot?: { value: T | null };
   /** The status of the last poll. A failure of the storage hides it. */
   #polled: Status = { state: "offline" };
+  /** The failure of the last write, if the copy in memory has gone on without it. */
+  #failure?: Status;
+  /** The status instead of `offline`, while nodes refuse the token. */
+  #refusal?: Status;
   #closed?: Promise<void>;
   #presence = "null";
   /** The steps that write the defaults. They are not stored, so each load supplies them again. */
@@ -172,6 +177,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     private readonly connect: (unsent: () => number) => Connection | undefined,
     private readonly onClose: (closed: Promise<void>) => void,
     private readonly engine: Engine,
+    private readonly order?: Order,
   ) {
     super();
   }
@@ -182,9 +188,9 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     storage: Pick<Storage, "open" | "value">,
     connect: Document["connect"],
     onClose: Document["onClose"],
-    engine = jsonEngine,
+    { engine = jsonEngine, order }: { engine?: Engine; order?: Order },
   ): Promise<Document> {
-    const document = new Document(key, connect, onClose, engine);
+    const document = new Document(key, connect, onClose, engine, order);
     document.#keepsValue = storage.value !== undefined;
     try {
       document.#log = await storage.open(key, () => document.#inBackground(() => {}));
@@ -245,6 +251,16 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** @internal Whether the token does not allow reading the document, and the copy has no unsent edit. */
   get isOffLimits(): boolean {
     return this.#call<boolean>("isOffLimits").result;
+  }
+
+  /** @internal The time of the oldest edit that can be uploaded. */
+  get oldestUnsentMs(): number | null {
+    return this.#isStale || this.#id === undefined ? null : (this.#call<number | null>("oldestUnsentMs").result ?? null);
+  }
+
+  /** @internal Whether an edit has just been refused. Its changes are announced before it is listed. */
+  get hasNewRejection(): boolean {
+    return this.#call<RejectedEdit[]>("rejected").result.some(({ id }) => !this.#rejected.some((known) => known.id === id));
   }
 
   /** @internal */
@@ -453,6 +469,19 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#inOrder(() => this.#clear("delete"));
   }
 
+  /**
+   * Brings back a deleted document by uploading this copy, with its unsent edits. Resolves to `false` if the status is not `deleted`,
+   * or the copy is empty, as it is after this device's own deletion.
+   */
+  undelete(): Promise<boolean> {
+    return this.#inOrder(() => {
+      const isBack = this.#announce(this.#call<boolean>("undelete"));
+      // The subscription belongs to the deleted document.
+      if (isBack) this.#unsubscribe();
+      return isBack;
+    });
+  }
+
   /** Forgets a rejected edit, and resolves to whether it was listed. For edits that a deletion has stranded, that resets the copy. */
   dismissRejected(id: string): Promise<boolean> {
     return this.#inOrder(() => {
@@ -523,6 +552,18 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#inBackground(() => this.#unsubscribe());
   }
 
+  /** @internal Uploads the edits that older ones have held up. */
+  uploadAgain(): void {
+    this.#inBackground(() => {});
+  }
+
+  /** @internal Shows the reason for which a node has refused the token, or that none has. */
+  showRefusal(message: string | undefined): void {
+    if (message === undefined && !this.#refusal) return;
+    this.#refusal = message === undefined ? undefined : { state: "failed", problem: "forbidden", message };
+    this.#inBackground(() => {});
+  }
+
   /** @internal Takes in what other tabs have stored, and stores the summary again. */
   summarize(): Promise<void> {
     return this.#turn(() => void (this.#isSummaryDue = true));
@@ -535,6 +576,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   #free(): void {
     onLeave.delete(this.#rescueEdits);
+    this.order?.release(this, this.oldestUnsentMs);
     this.#call("close");
     freeIds.push(this.#id!);
     this.#id = undefined;
@@ -594,6 +636,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
       this.#queued -= 1;
     }
     const { stored } = (this.#batch ??= this.#newBatch());
+    this.order?.noteChange(this);
     this.#announce(response, origin);
     this.#showSaved();
     if (this.#status.state === "synced") this.#show({ state: "syncing" });
@@ -798,24 +841,26 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#madeInTurn = undefined;
     if (this.#rescue) return this.#storeApart();
     if (!this.#channel && !this.#closed) this.#subscribe();
-    const { result, blobs } = this.#call<[boolean, number, Status?, Peer[]?, string[]?]>("poll");
-    const [[replaces, unsent, status, peers, rejectedIds], [written, ...messages], batch] = [result, blobs, this.#batch];
+    this.order?.noteChange(this);
+    const limitMs = String(this.order?.limitOf(this) ?? null);
+    const { result, blobs } = this.#call<[boolean, number, boolean, Status?, Peer[]?, string[]?]>("poll", limitMs);
+    const [[replaces, unsent, hasAuthored, status, peers, rejectedIds], [written, ...messages], batch] = [result, blobs, this.#batch];
     this.#rejectedIds = rejectedIds ?? this.#rejectedIds;
     [this.#batch, this.#writing] = [undefined, batch];
     this.#logBytes = (replaces ? 0 : this.#logBytes) + written!.length;
     try {
       if (written!.length > 0 || this.#isSummaryDue) await this.#log.write(written!, replaces, this.#summary(unsent, status ?? this.#polled));
-      [this.#writing, this.#isSummaryDue] = [undefined, false];
+      [this.#writing, this.#isSummaryDue, this.#failure] = [undefined, false, undefined];
     } catch (error) {
       if (error instanceof Overtaken && madeInTurn !== "clear") return this.#writeAgain(madeInTurn === "edit");
-      const failed = this.#writing;
-      this.#writing = undefined;
-      this.#discard(error);
-      await this.#catchUp().finally(() => (this.#showFailure(error), failed?.reject(error)));
-      throw error;
+      if (batch || madeInTurn || hasAuthored) return this.#revertWrite(error);
+      // The write has only what the node has sent, so the stored edits can still be uploaded.
+      this.#call("storeAgain");
+      this.#failure = { state: "failed", problem: "storage", message: String(error) };
     }
     messages.forEach((message) => this.#channel?.send(message));
-    if (this.#channel && written!.length > 0) this.emit("written", undefined);
+    this.order?.proceed();
+    if (this.#channel && written!.length > 0 && !this.#failure) this.emit("written", undefined);
     if (written!.length > 0) this.#showConflicts();
     this.#showRejected();
     this.#count(unsent);
@@ -824,10 +869,20 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     if (peers && JSON.stringify(peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = peers));
     this.#polled = status ?? this.#polled;
     const hasEditedSince = this.#batch !== undefined && this.#polled.state === "synced";
-    if (this.#polled !== this.#status && !hasEditedSince) this.#show(this.#polled);
+    const shown = this.#failure ?? (this.#polled.state === "offline" && this.#refusal ? this.#refusal : this.#polled);
+    if (shown !== this.#status && (shown !== this.#polled || !hasEditedSince)) this.#show(shown);
     else if (this.#status.state === "failed") this.#scheduleRetry();
     this.#showSaved();
     batch?.resolve();
+  }
+
+  /** Rejects the edits of a write that has failed, and loads the copy again. */
+  async #revertWrite(error: unknown): Promise<never> {
+    const failed = this.#writing;
+    this.#writing = undefined;
+    this.#discard(error);
+    await this.#catchUp().finally(() => (this.#showFailure(error), failed?.reject(error)));
+    throw error;
   }
 
   /** Goes on after a write that has come too late. What the node has sent, it sends again. */
@@ -860,7 +915,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   #showRejected(): void {
     if (this.#rejectedIds.join() === this.#rejected.map((edit) => edit.id).join()) return;
-    this.#rejected = this.#call<RejectedEdit[]>("rejected").result.map((edit) => ({ ...edit, key: this.key }));
+    this.#rejected = this.#call<RejectedEdit[]>("rejected").result.map((edit) => ({ ...withWords(edit), key: this.key }));
     this.emit("rejected", this.#rejected);
   }
 

@@ -10,6 +10,8 @@ export type { Path } from "./paths.js";
 export interface Draft<T = Json> {
   /** Sets a value. Of an object, an array or a text only what differs is written, so concurrent edits of the rest are kept. */
   set<P extends PathOf<T>>(path: P, value: Input<At<T, P>>): void;
+  /** Replaces one value of a place with a string, number or boolean. A value that another device has written there stays, as a conflict. */
+  replaceSibling<P extends PathOf<T>>(path: P, old: Json, value: Input<At<T, P>>): void;
   /** Removes a member, if it exists, or an element. */
   remove(path: PathOf<T>): void;
   /** Adds to a number. Concurrent increments add up. */
@@ -46,7 +48,7 @@ export function record<T>(change: (draft: Draft<T>) => unknown, isReverted = fal
   const step = (name: keyof Draft, count: number) => (...given: unknown[]) => {
     if (isOver) throw new TypeError("a draft can be used only until the function of its edit returns");
     if (given.length < count) throw new TypeError(`${name} takes ${count} arguments`);
-    if (isReverted && (count > 2 || given.slice(0, name === "moveTo" ? 2 : 1).flat().some((key) => typeof key === "number"))) {
+    if (isReverted && ((count > 2 && name !== "replaceSibling") || given.slice(0, name === "moveTo" ? 2 : 1).flat().some((key) => typeof key === "number"))) {
       throw new Error("earlier edits could not be stored and were reverted, so the indexes of this one are stale");
     }
     let json = `["${name}",${stringifyPath(given[0])}`;
@@ -55,6 +57,7 @@ export function record<T>(change: (draft: Draft<T>) => unknown, isReverted = fal
   };
   const result = change({
     set: step("set", 2),
+    replaceSibling: step("replaceSibling", 3),
     remove: step("remove", 1),
     add: step("add", 2),
     push: step("push", 2),

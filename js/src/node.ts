@@ -3,24 +3,16 @@
 import { readFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { WebSocket } from "ws";
-
-import { Client } from "./client.js";
 import { Engine, init } from "./engine.js";
 
-/**
- * Takes the modules and `ws` from the installed package. Webpack in Next.js replaces a module's URL by the one under which browsers
- * get it, and the optional addon of `ws` by an empty object.
- */
+/** Takes the modules from the installed package. Webpack in Next.js replaces a module's URL by the one under which browsers get it. */
 function bypassBundler(): void {
   // The bundler would rewrite an import of this built-in module too.
   const { createRequire } = process.getBuiltinModule("node:module");
   const installed = createRequire(join(process.cwd(), "package.json")).resolve("dotted-client/dotted.wasm");
-  Client.fallback = createRequire(installed)("ws") as typeof Client.fallback;
   Engine.read = (_, name) => readFile(join(dirname(installed), name));
 }
 
-Client.fallback = WebSocket as unknown as typeof Client.fallback;
 Engine.read = (url) => readFile(url);
 try {
   if (new URL("./dotted.wasm", import.meta.url).protocol !== "file:") bypassBundler();

@@ -5,15 +5,17 @@ import { type ReactElement, type ReactNode, createContext, createElement, useCal
 
 import { type BindingOptions, mergePresence } from "./binding.js";
 import { valueAt } from "./changes.js";
-import type { Client, DocumentOptions } from "./client.js";
+import type { Client, ClientEvents, DocumentOptions } from "./client.js";
 import type { Collection } from "./collection.js";
 import type { Conflict, ConflictOptions, Document, Peer, Saved, Status } from "./document.js";
 import type { Json } from "./engine.js";
+import { type InputOptions, bindInput } from "./input.js";
 import type { At, Path, PathOf, PathTo } from "./paths.js";
 import type { RejectedEdit } from "./rejected.js";
 import { bindTextarea } from "./textarea.js";
 
 const OFFLINE: Status = { state: "offline" };
+const UNCONNECTED: ClientEvents["connection"] = {};
 const NONE: readonly never[] = [];
 
 function useLatest<V>(value: V): { readonly current: V } {
@@ -140,6 +142,11 @@ export function useSaved<T>(source: Client | Collection<T> | Document<T> | undef
   return useSource(source as Source<"saved"> | undefined, "saved", () => source?.saved);
 }
 
+/** Returns the node to which a client is connected, or the reason that there is none. Both are missing until its first try has ended. */
+export function useConnection(client: Client | undefined): ClientEvents["connection"] {
+  return useSource(client, "connection", () => client?.connection ?? UNCONNECTED);
+}
+
 /** Returns the edits that will never sync, of all documents of a client or of one document. `dismissRejected` removes one. */
 export function useRejected<T>(source: Client | Document<T> | undefined): readonly RejectedEdit[] {
   const [found, setFound] = useState<{ source: unknown; all: readonly RejectedEdit[] }>();
@@ -247,4 +254,24 @@ export function useTextarea<T, const P extends PathOf<T>>(
     return bindTextarea(document as unknown as Document, path, area, { name, onError, isLiteral });
   }, [document, area, json, name, latest]);
   return setArea;
+}
+
+/** Returns the `ref` that binds an input to a plain string, as `bindInput` does. The input needs no `value` and no `onChange`. */
+export function useInput<T, const P extends PathOf<T>>(
+  document: Document<T> | undefined,
+  path: PathTo<T, P, string>,
+  options: InputOptions = {},
+): (input: HTMLInputElement | null) => void {
+  const [input, setInput] = useState<HTMLInputElement | null>(null);
+  const [json, { scope }, latest] = [JSON.stringify(path), options, useLatest(options)];
+  useEffect(() => {
+    if (input && !document) {
+      const { readOnly } = input;
+      Object.assign(input, { value: "", readOnly: true });
+      return () => void (input.readOnly = readOnly);
+    }
+    const onError = (error: unknown): void => (latest.current.onError ?? console.error)(error);
+    if (document && input) return bindInput(document as unknown as Document, JSON.parse(json) as Path, input, { scope, onError });
+  }, [document, input, json, scope, latest]);
+  return setInput;
 }

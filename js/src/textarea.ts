@@ -1,4 +1,4 @@
-/** The binding for a textarea. */
+/** The bindings for a textarea and an input. */
 
 import { Binding, type BindingOptions, type Caret, type Editor, caretElement, tint } from "./binding.js";
 import { difference } from "./differences.js";
@@ -7,6 +7,7 @@ import type { Path, PathOf, PathTo } from "./paths.js";
 import { type Range, type Splice, applied, moved, remains } from "./splices.js";
 
 export type { BindingOptions } from "./binding.js";
+export { type InputOptions, bindInput } from "./input.js";
 
 /** The properties that decide where a character appears. */
 const LAYOUT = /^(font|padding|letter-spacing|word-|line-height|text-(align|indent|transform|wrap)|tab-size|white-space|overflow-wrap|direction)/;
@@ -131,7 +132,8 @@ export function bindTextarea<T, const P extends PathOf<T>>(
     area.addEventListener(name, listener, { signal: ended.signal });
   const revert = (event: Event, isUndo: boolean): void => {
     event.preventDefault();
-    if (!area.readOnly) binding.revert(isUndo ? "undo" : "redo");
+    // A browser sends its own undo to the field that was last typed in, wherever the focus is.
+    if (!area.readOnly && area.matches(":focus")) binding.revert(isUndo ? "undo" : "redo");
   };
   on("input", () => binding.edit(editor.takeInput(false)));
   on("compositionstart", () => editor.beginComposition());

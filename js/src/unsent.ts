@@ -49,6 +49,11 @@ export class Unsent extends Emitter<{ change: undefined; checked: undefined; rej
     return [...this.#stored].filter((key) => !this.#seen.has(key) && !this.#loaded.has(key));
   }
 
+  /** The keys that may have edits to upload and are not in memory, once the storage has been asked. */
+  get closedKeys(): string[] | undefined {
+    return this.#isKnown ? [...this.#stored].filter((key) => !this.#loaded.has(key) && !this.#settled.has(key)) : undefined;
+  }
+
   /** The known rejected edits, by key. */
   get rejected(): RejectedEdit[] {
     return [...this.#rejected.keys()].sort().flatMap((key) => this.#rejected.get(key)!);

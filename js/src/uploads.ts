@@ -23,6 +23,7 @@ export class Uploads {
   constructor(
     private readonly borrow: Borrow,
     private readonly downloadsOf: (key: string) => Download[],
+    private readonly onEnd: () => void,
   ) {}
 
   /** Takes a key whose copy may have unsent edits, or be stale. */
@@ -30,6 +31,11 @@ export class Uploads {
     if (this.#failed.has(key)) this.stop(key);
     this.#waiting.add(key);
     this.#next();
+  }
+
+  /** Like `add`, for a key that others wait for. */
+  addFirst(key: string): void {
+    if (this.#isConnected && !this.#running.has(key)) this.#start(key);
   }
 
   /** Ends the upload of a key, because the app opens it. */
@@ -80,6 +86,7 @@ export class Uploads {
       this.#running.delete(key);
       this.#failed.delete(key);
       this.#next();
+      this.onEnd();
     };
     // A copy that cannot be opened is another process's, or reports its damage when the app opens it.
     this.borrow(key, (unsent) => unsent > 0 || downloads.length > 0, upload)

@@ -28,6 +28,8 @@ export interface ProviderEvents {
   /** `synced` has changed. Providers know this event by both names. */
   sync: boolean;
   synced: boolean;
+  /** The backend has refused typing in this text. Yjs cannot take that back, so the provider has disconnected: go on with a new `Y.Doc`. */
+  refused: undefined;
 }
 
 /**
@@ -70,7 +72,10 @@ export class DottedProvider<T> extends Emitter<ProviderEvents> {
     if (this.#stops.length > 0) return;
     const { onError = console.error } = this.options;
     this.#place.find();
-    const content = new Content(this.#document, this.#place, this.doc, this, onError);
+    const content = new Content(this.#document, this.#place, this.doc, this, onError, () => {
+      this.disconnect();
+      this.emit("refused", undefined);
+    });
     this.#stops = [
       () => content.close(),
       shareAwareness(this.#document, this.#place, this.awareness, this, onError),

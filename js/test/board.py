@@ -6,36 +6,16 @@ python3 test/board.py DOTTED PORT [screenshot [screenshot of the phone]]
 import json
 import sys
 
+from board_page import ON_DEVICE, card, column, enter, open_page, sign_in_as, until
 from playwright.sync_api import expect, sync_playwright
 from support import demo_with_site, launch, prepare, side_by_side
 
 expect.set_options(timeout=60_000)
-SAVED, ON_DEVICE = "All changes saved", "Saved on this device"
 ONLY_PORT = """port => {
     window.WebSocket = class extends WebSocket {
         constructor(url, ...rest) { super(Object.assign(new URL(url), { port }), ...rest); }
     };
 }"""
-
-
-def column(page, name):
-    return page.get_by_role("region", name=name)
-
-
-def card(page, title):
-    return page.locator(".card", has_text=title)
-
-
-def until(pages, status=SAVED, **columns):
-    for page in pages:
-        for name, titles in columns.items():
-            expect(column(page, {"todo": "To do"}.get(name, name)).locator(".card")).to_have_text(titles)
-        expect(page.get_by_role("status")).to_have_text(status)
-
-
-def enter(field, text):
-    field.fill(text)
-    field.press("Enter")
 
 
 def reload_without_network(page):
@@ -172,14 +152,7 @@ with demo_with_site(sys.argv[1], int(sys.argv[2]), "examples/board/serve.js") as
     browser, errors = launch(playwright), []
 
     def sign_in(user, role="manager", width=680, height=500):
-        page = browser.new_context(viewport={"width": width, "height": height}).new_page()
-        prepare(page)
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
-        page.goto(address)
-        page.get_by_label("Your role").select_option(role)
-        enter(page.get_by_label("Your name"), user)
-        return page
+        return sign_in_as(open_page(browser.new_context(viewport={"width": width, "height": height}), address, errors), user, role)
 
     pages = [sign_in(user) for user in ("ann", "bob", "cleo")]
 

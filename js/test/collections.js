@@ -37,8 +37,8 @@ async function until(holds) {
 }
 
 /** Returns a WebSocket class that records the keys of the documents that it opens. */
-async function recording(opened) {
-  return class extends (globalThis.WebSocket ?? (await import("ws")).WebSocket) {
+function recording(opened) {
+  return class extends WebSocket {
     send(bytes) {
       if (bytes[2] === 0) opened.push(new TextDecoder().decode(bytes.subarray(4, 4 + bytes[3])));
       super.send(bytes);
@@ -58,7 +58,7 @@ test("a new device gets all documents, keeps them offline, and later transfers o
   await command("JSON.SET", "c:{a}1", "$.n", "100");
   await command("DEL", "c:{a}2", "c:{a}3");
   await command("JSON.SET", "c:{a}3", "$", "300");
-  const [notes, client] = await open("c:{a}", { storage, online: false, WebSocket: await recording(opened) });
+  const [notes, client] = await open("c:{a}", { storage, online: false, WebSocket: recording(opened) });
   assert.deepEqual([notes.keys.length, await notes.get("c:{a}1"), notes.status.state], [40, { n: 1 }, "offline"]);
   assert.deepEqual(await client.keys(), notes.keys);
   client.setOnline(true);
@@ -111,7 +111,7 @@ test("a created document wins against the initial values of another device", asy
 test("a change that was reported while its document was open is fetched after that is closed", async () => {
   await command("JSON.SET", "c:{c}1", "$", "1");
   let isDeaf = false;
-  class Deaf extends (await recording([])) {
+  class Deaf extends (recording([])) {
     set onmessage(receive) {
       super.onmessage = (event) => (isDeaf && new Uint8Array(event.data)[2] !== 11) || receive(event);
     }

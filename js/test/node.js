@@ -234,6 +234,23 @@ test("a deleted document refuses edits until it is reset", async () => {
   assert.equal(await command("JSON.GET", "e"), "[3]");
 });
 
+test("a device brings back a deleted document from its copy", async () => {
+  const [document] = await open("undeleted");
+  await command("JSON.SET", "undeleted", "$", '{"list":[1]}');
+  await until(() => document.value?.list !== undefined);
+  await document.edit((draft) => draft.push(["list"], 2));
+  await document.synced();
+  assert.equal(await document.undelete(), false);
+  await command("DEL", "undeleted");
+  await until(() => document.status.state === "deleted");
+  assert.equal(await document.undelete(), true);
+  await document.synced();
+  assert.deepEqual([await command("JSON.GET", "undeleted"), document.unsent], ['{"list":[1,2]}', 0]);
+  await document.delete();
+  await until(() => document.status.state === "deleted");
+  assert.equal(await document.undelete(), false);
+});
+
 test("a DVV set keeps concurrent values and drops those that a write has seen", () => {
   const first = DvvSet.from().update("a", "v1");
   const merged = first.update("a", { v: 2 }, first.context).sync(first.update("b", "v3", first.context));
@@ -294,7 +311,7 @@ test("the lock of an ended process holds nobody up when its id is in use again",
 
 test("the import succeeds without the module, and a use of it fails", async () => {
   const copy = join(root, "bundled");
-  for (const name of ["dist", "package.json", "node_modules/ws"]) cpSync(name, join(copy, name), { recursive: true, filter: (path) => !path.endsWith(".wasm") });
+  for (const name of ["dist", "package.json"]) cpSync(name, join(copy, name), { recursive: true, filter: (path) => !path.endsWith(".wasm") });
   await assert.rejects((await import(join(copy, "dist/node.js"))).init(), /dotted\.wasm/);
 });
 

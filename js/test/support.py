@@ -72,8 +72,9 @@ def prepare(page):
 
 
 class Demo:
-    def __init__(self, port):
+    def __init__(self, port, process=None):
         self.port = port
+        self.process = process
 
     def redis(self, node, *words):
         command = ["redis-cli", "-p", str(self.port + node), *words]
@@ -96,14 +97,16 @@ def running(command, **options):
 @contextlib.contextmanager
 def demo_with_site(dotted, port, script):
     """Runs the demo and a script that serves an app for it. Yields the demo, and the address of the app."""
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data:
-        demo = Demo(port)
-        with running([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL) as nodes:
-            while demo.redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
-                assert nodes.poll() is None
-                time.sleep(0.1)
-            with running(["node", script, "0", str(port + 1000)], stdout=subprocess.PIPE) as site:
-                yield demo, re.search(r"http://\S+/", site.stdout.readline()).group()
+    with (
+        tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data,
+        running([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL) as nodes,
+    ):
+        demo = Demo(port, nodes)
+        while demo.redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
+            assert nodes.poll() is None
+            time.sleep(0.1)
+        with running(["node", script, "0", str(port + 1000)], stdout=subprocess.PIPE) as site:
+            yield demo, re.search(r"http://\S+/", site.stdout.readline()).group()
 
 
 def side_by_side(browser, pages, path):

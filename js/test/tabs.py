@@ -2,7 +2,7 @@
 
 The rules: every edit that was stored, or made while its page was left, reaches the cluster once. No edit waits for a stalled tab.
 When a client or a collection says that all is in the cluster, it is. With an odd seed, some edits also set a member that the bucket's
-check refuses. Each of those is listed once, and never shows at the node.
+check refuses. Each of those is listed once, and no part of it shows at the node.
 
 python3 test/tabs.py SYNC_URL FIRST_SEED SEEDS
 """
@@ -147,13 +147,17 @@ class Run:
         tab.evaluate("client.setOnline(true)")
         waiter = self.random.choice(["client", "all"])
         tab.evaluate(f"{waiter}.synced(AbortSignal.timeout(60_000))")
+        rejected = tab.evaluate("client.rejected()")
         for key, tokens in self.written.items():
+            edits = [{change["path"][0] for change in edit["changes"]} & set(tokens) for edit in rejected if edit["key"] == key]
+            # A tab that has edited outside its turn writes those edits again as one, so a refusal can list others too.
+            assert all(any(token.startswith("r") for token in edit) for edit in edits), (key, rejected)
+            listed = [token for edit in edits for token in edit]
+            accepted = sorted(token for token in tokens if token not in listed)
+            assert len(accepted) + len(listed) == len(tokens) and all(token.startswith("t") for token in accepted), (key, rejected)
             stored = json.loads(command("JSON.GET", key))
             found = (stored.pop("count"), sorted(stored.pop("text").split()), sorted(stored))
-            assert found == (len(tokens), sorted(tokens), sorted(tokens)), (key, found, tokens)
-        listed = [(edit["key"], *change["path"]) for edit in tab.evaluate("client.rejected()") for change in edit["changes"]]
-        refused = [(key, f"not {token}") for key, tokens in self.written.items() for token in tokens if token.startswith("r")]
-        assert sorted(listed) == sorted(refused), (listed, refused)
+            assert found == (len(accepted), accepted, accepted), (key, found, accepted)
         tab.evaluate("client.setOnline(false)")
 
     def toggle(self, tab):

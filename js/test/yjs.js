@@ -55,6 +55,22 @@ function move(board) {
   return board.edit((draft) => draft.moveTo([from, { id: "card" }], [from === "todo" ? "done" : "todo", 0]));
 }
 
+test("deleted words leave the stored updates, whether they go at once or key by key", async () => {
+  const [{ board, text }] = await start("erased", 1);
+  const hasSecret = async () => {
+    await board.synced();
+    const { logs } = bodyOf(JSON.parse(await command(2, "JSON.GET", "erased")));
+    return logs.flatMap(Object.values).some((update) => Buffer.from(update, "base64").includes("secret"));
+  };
+  for (const lengths of [[6], [1, 1, 1, 1, 1, 1]]) {
+    text.insert(0, "secret words");
+    await until(hasSecret);
+    lengths.forEach((length) => text.delete(0, length));
+    await until(async () => !(await hasSecret()));
+  }
+  assert.equal(textOf(board.value), " words words");
+});
+
 test("earlier content is stored, and typing stays out of the document's undo", async () => {
   const doc = new Y.Doc();
   doc.getText().insert(0, "one");

@@ -197,6 +197,18 @@ impl Cluster {
         }
     }
 
+    /// Lists the incarnation that this node has taken after [`Action::Amnesia`](crate::Action::Amnesia), so that the others can retire its earlier ones.
+    pub fn set_incarnation(&mut self, incarnation: Incarnation, now_ms: u64, out: &mut Vec<ClusterAction>) {
+        let own = self.own_mut();
+        if incarnation > own.incarnation {
+            own.incarnation = incarnation;
+            own.version += 1;
+            self.has_member_changes = true;
+            self.publish(now_ms, out);
+            self.broadcast_members(out);
+        }
+    }
+
     /// Changes the addresses that this node advertises.
     pub fn set_addresses(&mut self, peer: SocketAddr, client: SocketAddr, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let own = self.own_mut();

@@ -103,10 +103,10 @@ impl Core {
         share: impl Iterator<Item = PartitionId>,
         store: &dyn Store,
     ) -> Result<Self, StoreError> {
-        let local = Local::load(me, settings, share, store)?;
+        let mut local = Local::load(me, settings, share, store)?;
         Ok(Self {
             receiver: ReceiverState::default(),
-            coordinator: CoordinatorState::load(&local, store),
+            coordinator: CoordinatorState::load(&mut local, store),
             anti_entropy: AntiEntropyState::default(),
             upkeep: UpkeepState::default(),
             ownership: Ownership::load(&local, store)?,
@@ -138,12 +138,6 @@ impl Core {
     pub fn with_large_writes(mut self, large_writes: LargeWrites) -> Self {
         self.local.large_writes = large_writes;
         self
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_scales(self, read_budget: ReadBudget) -> Self {
-        self.with_read_budget(read_budget)
     }
 
     /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.
@@ -182,8 +176,10 @@ impl Core {
                 self.local.needs_incarnation = false;
                 let me = self.local.me;
                 self.local.partitions.iter_mut().for_each(|partition| partition.set_actor(me));
+                self.coordinator().begin_pipeline_round(turn);
             }
         }
+        self.resume_after_proposals(turn);
         if self.timers_due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
             self.coordinator().send_hedges(turn);
             self.anti_entropy().send_streams(turn);
@@ -212,7 +208,7 @@ impl Core {
         // The monotonic clock of a suspended machine stands still. After a step back, the claims compare the clocks again.
         let wall_gap_ms = now.wall_ms.abs_diff(self.last_event_wall_ms);
         if gap_ms.max(wall_gap_ms) > SHORT_PAUSE_MS {
-            self.coordinator.note_pause(gap_ms);
+            self.coordinator().note_pause(gap_ms, now.mono_ms);
         }
         if gap_ms > LONG_PAUSE_MS {
             self.coordinator().mark_stale(now.mono_ms);

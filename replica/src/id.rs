@@ -1,4 +1,4 @@
-//! Identifiers of nodes, clusters, incarnations and partitions.
+//! Identifiers of nodes, clusters, incarnations, partitions and requests.
 
 use std::fmt;
 
@@ -10,6 +10,45 @@ use uuid::Uuid;
 pub const SLOTS: u16 = 16_384;
 /// The number of equal partitions into which the slots are divided.
 pub const PARTITIONS: u16 = 1_024;
+
+/// The user on whose behalf a write is made, as a hash of the name. The default user is `None`.
+pub type Author = Option<std::num::NonZeroU64>;
+
+/// A correlation id that matches a reply to its request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ticket(pub u64);
+
+impl Ticket {
+    /// The ticket of a message whose reply no node waits for.
+    pub const NOBODY: Self = Self(0);
+}
+
+/// The name of a forwarded write, which is the same in all its attempts (`core/coordinate/retry/names.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestName {
+    pub(crate) sender: NodeId,
+    /// It tells the sender's cores and starts apart.
+    pub(crate) first_ticket: Ticket,
+    pub(crate) ticket: Ticket,
+    /// The sender retries no write of the partition with an earlier ticket.
+    pub(crate) oldest_open: Ticket,
+    /// Whether another attempt may be committed.
+    pub(crate) is_retry: bool,
+    /// Whether its connection sends nothing more until it is answered. If it changes nothing, it can then run again.
+    pub(crate) is_alone: bool,
+    /// Whether the receiver is to forward it, as a [`Message::Detour`](crate::Message::Detour).
+    pub(crate) is_detour: bool,
+}
+
+impl RequestName {
+    /// Returns the part that all names of one core have in common.
+    pub(crate) fn session(&self) -> [u8; 24] {
+        let mut session = [0; 24];
+        session[..16].copy_from_slice(self.sender.0.as_bytes());
+        session[16..].copy_from_slice(&self.first_ticket.0.to_be_bytes());
+        session
+    }
+}
 
 /// The id of a node. It lasts as long as the node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -85,6 +85,7 @@ mod digest;
 mod duplicate_id;
 mod error;
 mod failure_detection;
+mod history;
 mod id;
 #[doc(hidden)]
 pub mod key_hash;
@@ -105,10 +106,6 @@ mod store;
 mod vector_clock;
 #[doc(hidden)]
 pub mod wal;
-
-#[cfg(feature = "world")]
-#[doc(hidden)]
-pub use sim as world;
 
 #[doc(hidden)]
 pub use application::{Application, Ask, Next, Service, Step};
@@ -142,7 +139,12 @@ pub use failure_detection::HEARTBEAT_MS;
 #[doc(hidden)]
 pub use failure_detection::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
 #[doc(hidden)]
-pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
+pub use history::{Cause, HiddenValues, HistoryEntry, HistoryName, HistoryRules, Intent, KeptEntry, OldCell, Section};
+#[doc(hidden)]
+pub use id::{
+    Actor, Author, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, RequestName, SLOTS, Seen,
+    Ticket,
+};
 #[doc(hidden)]
 pub use layout::{
     Condition, DEFAULT_REPLICAS, Layout, LayoutChange, Layouts, MAX_REPLICAS, Member, Members, PartitionSet, Presence,
@@ -153,7 +155,7 @@ pub use merkle_tree::{FANOUT, HashTree, LEAVES};
 #[doc(hidden)]
 pub use message::{
     Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, HandoverMessage, History, KeyState, Message,
-    MissingKeys, Page, StatedCell, StreamedRange, SurveyAnswer, TermMessage, Ticket,
+    MissingKeys, Page, StatedCell, StreamedRange, SurveyAnswer, TermMessage,
 };
 #[doc(hidden)]
 pub use model::namespace::Namespace;
@@ -174,8 +176,8 @@ pub use partition::calls::procedure::{Mapped, NoProcedures, Procedures};
 #[doc(hidden)]
 pub use partition::{
     Applied, Cargo, CargoCell, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition,
-    Frozen, Keys, Locate, MergeNote, Noted, Replay, Retraction, Start, VisitCell, VisitValues, WriteNote,
-    introduce_anew,
+    Findings, Frozen, Keys, Locate, MergeNote, Noted, Overlap, Replay, Retraction, Start, VisitCell, VisitValues,
+    WriteNote, introduce_anew,
 };
 #[doc(hidden)]
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
@@ -189,13 +191,6 @@ pub use residual::Residual;
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
 #[doc(hidden)]
 pub use vector_clock::{Context, MAX_RUN_EVENTS};
-
-// Aliases for renamed items.
-#[doc(hidden)]
-pub use crate::{
-    AckLevel as Medium, Exposure as Tells, HEARTBEAT_MS as BEAT_MS, HintStats as Standing, ReadBudget as Scales,
-    Reservation as Weight, RetryPolicy as Repeats,
-};
 
 /// The items that a service is written with: requests, answers and procedures.
 pub mod service {

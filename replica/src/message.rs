@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use crdt::Content;
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, Seen};
+use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, RequestName, Seen, Ticket};
 use crate::model::place::{CellId, Place};
 use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Written};
-use crate::quorum::AckLevel;
+use crate::quorum::{AckLevel, Locality, Route};
 use crate::record::CellState;
 use crate::residual::Residual;
 use crate::vector_clock::{Context, MAX_RUN_EVENTS};
@@ -27,15 +27,8 @@ pub use term::TermMessage;
 
 /// A digest that no key has. A node that is asked with it answers with its state and clock.
 pub(crate) const NO_DIGEST: u64 = u64::MAX;
-
-/// A correlation id that matches a reply to its request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Ticket(pub u64);
-
-impl Ticket {
-    /// The ticket of a message whose reply no node waits for.
-    pub const NOBODY: Self = Self(0);
-}
+/// The same, in the clock query of a read within a zone. That need not wait for the outcome of a proposal.
+pub(crate) const NO_DIGEST_IN_ZONE: u64 = u64::MAX - 1;
 
 /// One event at one place: the entry that it adds, and everything that its author had seen there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +97,7 @@ impl Message {
         };
         match self {
             Message::Forward(_, request)
-            | Message::ForwardRead(_, request, _)
+            | Message::ForwardOnce(_, request, _)
             | Message::ForwardWithClock(_, request, _)
             | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
@@ -114,6 +107,12 @@ impl Message {
             | Message::DeltaWritten(.., changes)
             | Message::Relay(.., changes) => changes.iter().all(Change::is_well_formed),
             Message::OrderedDelta(.., changes) => is_ordered_delta(changes),
+            Message::Term(_, message) => {
+                let changes = message.proposal().and_then(|proposal| proposal.changes.as_ref());
+                changes
+                    .is_none_or(|it| is_valid_dot(&it.first) && (it.first.counter..=MAX_RUN_EVENTS).contains(&it.last))
+            }
+            Message::Handover(_, message) => message.is_well_formed(),
             Message::Surveyed(.., answer) => answer.deltas().iter().all(|(_, changes)| is_ordered_delta(changes)),
             Message::FetchedState(_, _, state, _) => state.is_well_formed(),
             Message::FetchedAside(_, _, Some(state)) => state.0.is_well_formed(),
@@ -126,8 +125,9 @@ impl Message {
     }
 
     /// Returns the question for a node's clock. Every release answers it with a state that has no cells.
-    pub(crate) fn clock_query(ticket: Ticket, partition: PartitionId) -> Self {
-        Message::Fetch(ticket, partition, ByteString::default(), Read::Cells(Vec::new()), NO_DIGEST)
+    pub(crate) fn clock_query(ticket: Ticket, route: Route) -> Self {
+        let digest = if route.locality == Locality::Zone { NO_DIGEST_IN_ZONE } else { NO_DIGEST };
+        Message::Fetch(ticket, route.partition, ByteString::default(), Read::Cells(Vec::new()), digest)
     }
 
     /// Returns whether this is a forwarded request, which needs an answer.
@@ -136,7 +136,7 @@ impl Message {
         matches!(
             self,
             Message::Forward(..)
-                | Message::ForwardRead(..)
+                | Message::ForwardOnce(..)
                 | Message::ForwardWithClock(..)
                 | Message::ForwardAgain(..)
                 | Message::ForwardWrite(..)
@@ -171,7 +171,7 @@ impl Message {
     pub fn timeout_ms(&self) -> Option<u64> {
         match self {
             Message::Forward(_, request)
-            | Message::ForwardRead(_, request, _)
+            | Message::ForwardOnce(_, request, _)
             | Message::ForwardWithClock(_, request, _)
             | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
@@ -185,7 +185,7 @@ impl Message {
     #[must_use]
     pub fn after(mut self, waited_ms: u64) -> Option<Self> {
         if let Message::Forward(_, request)
-        | Message::ForwardRead(_, request, _)
+        | Message::ForwardOnce(_, request, _)
         | Message::ForwardWithClock(_, request, _)
         | Message::ForwardAgain(_, request, _)
         | Message::ForwardWrite(_, request)
@@ -245,7 +245,7 @@ pub enum Message {
     Forward(Ticket, Request),
     /// The answer to a forwarded request.
     Forwarded(Ticket, PartitionId, Answer),
-    /// The events of one command, from a node of an earlier release. The receiver applies them atomically and at once,
+    /// The events of one command, without their dependencies. The receiver applies them atomically and at once,
     /// and acknowledges at this level or higher.
     Delta(Ticket, PartitionId, AckLevel, Vec<Change>),
     /// Acknowledges a delta at this level.
@@ -284,8 +284,8 @@ pub enum Message {
     Stream(PartitionId, Option<Cursor>),
     /// The contents of a partition between two cursors.
     Streamed(PartitionId, Box<StreamedRange>),
-    /// A read forwarded by an owner before 0.5.0, with the digest of its own result. The digest is ignored.
-    ForwardRead(Ticket, Request, u64),
+    /// A write with its [name](Request::name).
+    ForwardOnce(Ticket, Request, Box<RequestName>),
     /// Requests an [`OwnerReport`] on a key, once all that the receiver now has of the partition is on disk.
     InspectStored(Ticket, PartitionId, ByteString),
     /// A [`Message::DeltaHeld`] with the sender's [`View::placement`](crate::View::placement).
@@ -530,7 +530,7 @@ impl Message {
     pub fn partition(&self) -> PartitionId {
         match self {
             Message::Forward(_, request)
-            | Message::ForwardRead(_, request, _)
+            | Message::ForwardOnce(_, request, _)
             | Message::ForwardWithClock(_, request, _)
             | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)

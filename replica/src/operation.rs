@@ -4,10 +4,10 @@
 //! is forwarded to its coordinator.
 
 use crdt::{Decimal, reading};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::StoreError;
-use crate::id::{Dot, NodeId, PartitionId, Seen};
+use crate::id::{Author, Dot, NodeId, PartitionId, RequestName, Seen};
 use crate::model::folded_sum::{Run, folded_sum_in};
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
@@ -18,12 +18,11 @@ use crate::store::prefix_end;
 use crate::vector_clock::Context;
 
 /// A request for one key (or, where the operation has none, for one partition).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The partition of the key.
     pub partition: PartitionId,
     /// The key; empty where the operation is about the whole partition.
-    #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
     /// The operation to execute.
     pub operation: Operation,
@@ -35,8 +34,45 @@ pub struct Request {
     /// that has all these events, and its answer carries the updated clock.
     pub session: Option<Box<Context>>,
     /// Whether the caller exposes the answer's dots. This is not sent to other nodes.
-    #[serde(skip)]
     pub tells: Exposure,
+    /// The core names a write that it forwards, so that it takes effect once. It travels beside the request.
+    #[doc(hidden)]
+    pub name: Option<Box<RequestName>>,
+    /// The user that the history names for a write. A node that knows nothing of history cannot read a request that has one.
+    #[doc(hidden)]
+    pub author: Author,
+}
+
+/// The timeout and the author of a request in a message. Without an author, that is the form of an `Option<u32>`.
+#[derive(Serialize, Deserialize)]
+enum WireOptions {
+    Neither,
+    Timeout(u32),
+    Both(Option<u32>, Author),
+}
+
+impl Serialize for Request {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let options = match (self.timeout_ms, self.author) {
+            (None, None) => WireOptions::Neither,
+            (Some(ms), None) => WireOptions::Timeout(ms),
+            (timeout_ms, author) => WireOptions::Both(timeout_ms, author),
+        };
+        let key = serde_bytes::Bytes::new(&self.key);
+        (self.partition, key, &self.operation, self.quorum, options, &self.session).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Request {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (partition, ByteString(key), operation, quorum, options, session) = Deserialize::deserialize(deserializer)?;
+        let (timeout_ms, author) = match options {
+            WireOptions::Neither => (None, None),
+            WireOptions::Timeout(ms) => (Some(ms), None),
+            WireOptions::Both(timeout_ms, author) => (timeout_ms, author),
+        };
+        Ok(Self { quorum, timeout_ms, session, author, ..Self::new(partition, key, operation) })
+    }
 }
 
 /// The part of an answer that the caller exposes: dots and contexts too, or only values.
@@ -58,7 +94,17 @@ impl Request {
     pub fn new(partition: PartitionId, key: impl Into<Vec<u8>>, operation: Operation) -> Self {
         let key = key.into();
         let quorum = Quorum::default();
-        Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Exposure::default() }
+        Self {
+            partition,
+            key,
+            operation,
+            quorum,
+            timeout_ms: None,
+            session: None,
+            tells: Exposure::default(),
+            name: None,
+            author: None,
+        }
     }
 
     /// Returns whether it reads or writes keys.
@@ -298,8 +344,7 @@ pub enum Read {
         /// The maximum number of cells.
         count: u32,
     },
-    /// The first present cells of one kind in a range of names, in order. Owners without
-    /// [`Capabilities::RANGES`](crate::Capabilities::RANGES) are not asked.
+    /// The first present cells of one kind in a range of names, in order.
     Within {
         /// The kind.
         kind: CellKind,
@@ -311,8 +356,7 @@ pub enum Read {
         count: u32,
     },
     /// The key's summary, and the result of a read-only procedure ([`Procedures::look`](crate::Procedures::look)) on
-    /// the coordinator. A coordinator without
-    /// [`Capabilities::LOOKS`](crate::Capabilities::LOOKS) is not asked.
+    /// the coordinator.
     Call(ByteString),
 }
 
@@ -686,3 +730,13 @@ pub struct RequestId(pub u64);
 
 /// The overhead charged per cell, in addition to its name and values.
 pub(crate) const CELL_BYTES: usize = 32;
+
+/// The result of a write, without its events and its receipt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) changed: u64,
+    pub(crate) number: Option<i64>,
+    #[serde(with = "serde_bytes")]
+    pub(crate) said: Vec<u8>,
+    pub(crate) counter_runs: Vec<Seen>,
+}

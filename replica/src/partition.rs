@@ -43,6 +43,10 @@ pub use calls::keys::feed::{FeedChange, FeedGap, FeedPage, FeedPosition};
 pub use calls::keys::frozen::Frozen;
 pub(crate) use calls::reach::CallSpan;
 pub use calls::reach::Locate;
+pub(crate) use calls::results::SHARED_REPLY_BYTES;
+pub(crate) use calls::trial::ReplyPlace;
+pub(crate) use calls::trial::Trial;
+pub use causal_order::findings::Findings;
 pub use causal_order::merge::MergeNote;
 pub(crate) use causal_order::merge::Merged;
 pub(crate) use causal_order::waiting::Piece;
@@ -50,6 +54,7 @@ pub(crate) use indexes::ranks::IndexBudget;
 pub(crate) use inspect::KeyView;
 pub use plain::Applied;
 pub use records::actor_table_recovery::introduce_anew;
+pub use records::overlap::Overlap;
 pub use records::replay::Replay;
 pub use records::walk::{Start, VisitCell, VisitValues};
 pub(crate) use share::{Changed, Partitions, Watcher};
@@ -65,14 +70,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::error::StoreError;
+use crate::history::Intent;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::key_hash::KeyGuard;
 use crate::message::{ClockNote, LastEvent};
-use crate::model::feed::{CANCELLATIONS, RETRACTIONS};
+use crate::model::feed::{CANCELLATIONS, HISTORY, RETRACTIONS};
 use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
 use crate::partition::anti_entropy::lag::LagSamples;
 use crate::partition::anti_entropy::log::DotLog;
+use crate::partition::calls::trial::Proposed;
 use crate::partition::causal_order::lost_events::Survey;
 use crate::partition::causal_order::waiting::{Announced, HeldDeltas, Waiting};
 use crate::partition::compaction::residuals::LostDots;
@@ -81,7 +88,7 @@ use crate::partition::integrity::verify::Checksums;
 use crate::partition::records::meta::LiveMeta;
 use crate::partition::records::replay::load_actors;
 use crate::partition::slot_moves::removed_entries::Removed;
-use crate::partition::state::{Caches, CatchUp, Cleanup, Damage};
+use crate::partition::state::{Caches, CatchUp, Cleanup, Damage, History};
 use crate::partition::write::cancellation::Cancellations;
 use crate::partition::write::elision::ObservedCounter;
 use crate::partition::write::feed::Feeds;
@@ -106,8 +113,10 @@ pub(crate) struct Partition {
     me: Actor,
     /// The change feeds that its writes go to, if there are any.
     feeds: Option<Box<Feeds>>,
+    history: History,
     /// `None` if it has no cancellations.
     cancellations: Option<Box<Cancellations>>,
+    pub(crate) proposed: Proposed,
     /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
     pub(crate) last_batch: BatchSeq,
     /// The highest counter among this actor's dots that a peer or a client may have seen.
@@ -142,6 +151,7 @@ pub(crate) struct Partition {
     pub(crate) latest_term: u64,
     /// Whether it has loaded or stored retractions since the shell last asked.
     pub(crate) has_new_retractions: bool,
+    findings: Option<Box<Findings>>,
     /// The state of garbage collection.
     pub(crate) cleanup: Cleanup,
     /// An always empty context, for code that must return a reference to one.
@@ -169,7 +179,10 @@ impl Partition {
             is_waiting_dirty: false,
             me,
             feeds: None,
+            history: History { may_exist: txn.get(&record::key_record(id, HISTORY))?.is_some(), ..History::default() },
+            findings: None,
             cancellations: txn.get(&record::key_record(id, CANCELLATIONS))?.map(|_| Box::default()),
+            proposed: Proposed::default(),
             last_batch: BatchSeq::default(),
             max_observed_counter: ObservedCounter::default(),
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
@@ -238,13 +251,26 @@ impl Partition {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
         copy.key_guard = self.key_guard;
+        copy.proposed = self.proposed;
         copy.set_recording(self.removed.is_recording, &self.removed.unreachable);
         copy.feeds = self.feeds.take();
+        copy.history = History { may_exist: copy.history.may_exist, ..std::mem::take(&mut self.history) };
         copy.peers = std::mem::take(&mut self.peers);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;
         copy.catch_up.resumed_at_ms = self.catch_up.resumed_at_ms;
         copy.catch_up.pending_pull = self.catch_up.pending_pull;
         *self = copy;
+    }
+
+    /// Returns how much its history has grown since the start, unless it has had none.
+    pub(crate) fn history_growth(&self) -> Option<i64> {
+        self.history.may_exist.then_some(self.history.grown_bytes)
+    }
+
+    /// Returns whether the history keeps all that such a write to a key displaces.
+    #[inline]
+    fn keeps_write(&self, key: &[u8], intent: Intent) -> bool {
+        self.history.rules.keeps_writes_of(key) && intent != Intent::Upkeep
     }
 
     /// Sets the memory budget for rank indexes.
@@ -280,6 +306,7 @@ impl Partition {
         self.me = me;
         self.announced = Announced::default();
         self.meta.reset_dot_counter();
+        self.proposed.reserved_counter = 0;
         self.removed.forget_after(0);
         self.note_copies();
     }
@@ -355,9 +382,9 @@ impl Partition {
         self.meta.dot_counter_at_drop.max(self.meta.clock.max(&self.me))
     }
 
-    /// The last event that this actor has minted here; its counter is 0 if there is none.
+    /// The last event that this actor has minted or proposed here; its counter is 0 if there is none.
     pub(crate) fn last_event(&self) -> LastEvent {
-        LastEvent(Dot { actor: self.me, counter: self.minted() })
+        LastEvent(Dot { actor: self.me, counter: self.minted().max(self.proposed.reserved_counter) })
     }
 
     #[inline]
@@ -454,7 +481,11 @@ impl Partition {
             }
         }
         self.is_dirty = true;
-        if self.is_alone() { txn.log_dot(self.id, &wal::dot_event(&dot)) } else { self.log(txn, &dot, place) }
+        if self.is_alone() {
+            txn.log_dot(self.id, &wal::dot_event(&dot));
+        } else if !self.proposed.is_trial {
+            self.log(txn, &dot, place);
+        }
     }
 
     /// Ends a transaction that has succeeded, so that the clock and the cells share one batch. Returns whether it has

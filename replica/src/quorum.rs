@@ -61,6 +61,17 @@ pub(crate) struct Route {
     pub(crate) locality: Locality,
 }
 
+impl Route {
+    pub(crate) fn both(partition: PartitionId) -> [Self; 2] {
+        [Locality::Cluster, Locality::Zone].map(|locality| Self { partition, locality })
+    }
+
+    /// Returns the partition's route with the other locality.
+    pub(crate) fn other(self) -> Self {
+        Self { locality: if self.locality == Locality::Zone { Locality::Cluster } else { Locality::Zone }, ..self }
+    }
+}
+
 impl From<PartitionId> for Route {
     fn from(partition: PartitionId) -> Self {
         Self { partition, locality: Locality::Cluster }
@@ -156,7 +167,7 @@ impl Quorum {
 }
 
 /// A quorum in numbers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuorumCounts {
     /// R or W: how many nodes must answer a read or hold a write.
     pub(crate) nodes: u8,

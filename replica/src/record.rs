@@ -13,6 +13,7 @@
 //! 'D' p:2 h:6 len:4 key node:16 incarnation:4 counter:8 -> name   the entries of a change feed by their dots
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! 'F' p:2 't'                                     -> u64        the latest term that this node has promised
+//! 'F' p:2 'p'                                     -> Proposal   the last one that this node has accepted, and whether it holds the casting vote
 //! 'N' p:2                                         -> Waiting    unmet dependencies, and the transfers that wait; usually absent
 //! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, dependencies and changes
 //! 'P' p:2 source:16 number:8                      -> Page       a page of a transfer that waits
@@ -31,6 +32,7 @@ use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
 use crate::model::feed;
 use crate::model::namespace::KeysByNamespace;
 use crate::model::place::{CellId, CellKind, Counts, PlaceRef};
+use crate::quorum::{Locality, Route};
 use crate::residual::Residual;
 use crate::vector_clock::Context;
 
@@ -318,6 +320,11 @@ pub(crate) fn promised_term(partition: PartitionId) -> Vec<u8> {
     [&table_prefix(b'F', partition)[..], b"t"].concat()
 }
 
+pub(crate) fn accepted_proposal(route: Route) -> Vec<u8> {
+    let name = if route.locality == Locality::Zone { b"z" } else { b"p" };
+    [&table_prefix(b'F', route.partition)[..], name].concat()
+}
+
 pub(crate) fn waiting(partition: PartitionId) -> Vec<u8> {
     table_prefix(b'N', partition)
 }
@@ -446,7 +453,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(96);
     out.push(VERSION);
     // Writing into memory fails only for types that no record has (such as maps of unknown length).
-    postcard::to_extend(value, out).expect("every record can be encoded")
+    postcard::serialize_with_flavor(value, out).expect("every record can be encoded")
 }
 
 /// Appends what [`encode`] gives for a place.

@@ -313,7 +313,7 @@ impl<'c> World<'c> {
             is_restored: false,
             is_decommissioned: false,
             connected_peers: Callers::new(id),
-            capabilities: if self.plan.upgrades { Capabilities::UNIVERSAL } else { Capabilities::OURS },
+            capabilities: if self.plan.upgrades { Capabilities::REQUIRED } else { Capabilities::OURS },
             cluster_metadata: Decisions::default(),
             wall_offset_ms: self.rng.between(0, 2_000) as i64 - 1_000,
             faults: ActiveFaults::default(),

@@ -18,7 +18,7 @@ use mimalloc as _;
 use mimalloc::MiMalloc as Heap;
 
 /// mimalloc's option `purge_delay`, and its default: the time for which free memory is kept.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_purge_delay;
 const PURGE_DELAY_MS: std::ffi::c_long = 1_000;
 
 /// Small blocks have a multiple of this size, and this alignment.

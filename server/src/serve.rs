@@ -1,14 +1,23 @@
-//! The life cycle of a node: start-up, recovery, background tasks and shutdown.
+//! Assembles a node from its rooms, and gives it threads and sockets: start-up, background tasks and shutdown.
+//!
+//! Imports: `tools` and earlier rooms.
 
+mod accept;
+mod calls;
+mod connection;
 mod embed;
 pub(crate) mod embedded;
-mod eviction;
+mod http;
 mod membership;
-pub(crate) mod network;
-pub mod recovery;
+mod network;
+pub mod node;
+mod observer;
 mod redis_data;
 mod reload;
+mod relocation;
+mod rooms;
 mod shutdown;
 mod sockets;
-mod start;
+pub(crate) mod start;
+pub(crate) mod table;
 mod tasks;

@@ -1,37 +1,42 @@
 //! Command-line tools for status, placement, diagnosis, benchmarks, backup and import. They connect to running nodes as
 //! ordinary clients.
+//!
+//! Imports: `admin` and earlier rooms.
 
 mod backup;
 mod bench;
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod conflicts;
 mod copy;
-pub mod demo;
+pub(crate) mod demo;
 mod doctor;
 mod dump_file;
 mod follow;
+mod history_scan;
 mod import;
 mod layout;
 mod membership;
 pub(crate) mod own;
 mod progress;
+mod report;
 mod scrub;
 mod slots;
 mod status;
 mod table;
 mod tls;
 mod token;
+mod undo;
 
-pub use backup::{BackupOptions, RestoreOptions, backup, restore};
-pub use bench::{BenchOptions, bench};
-pub use client::{Address, ServerOptions};
-pub use conflicts::{ConflictsOptions, conflicts};
-pub use doctor::{DoctorOptions, doctor};
-pub use import::{ImportOptions, Origin, import};
-pub use layout::{LayoutOptions, layout};
-pub use membership::{JoinOptions, LeaveOptions, ReplaceOptions, join, leave, replace};
-pub use scrub::{ScrubOptions, scrub};
-pub use status::{StatusOptions, status};
-pub use tls::Trust;
-pub use token::{TokenOptions, token};
+pub(crate) use backup::{BackupOptions, RestoreOptions, backup, restore};
+pub(crate) use bench::{BenchOptions, bench};
+pub(crate) use conflicts::{ConflictsOptions, conflicts};
+pub(crate) use doctor::{DoctorOptions, doctor};
+pub(crate) use import::{ImportOptions, import};
+pub(crate) use layout::{LayoutOptions, layout};
+pub(crate) use membership::{JoinOptions, LeaveOptions, ReplaceOptions, join, leave, replace};
+pub(crate) use report::{ReportOptions, report};
+pub(crate) use scrub::{ScrubOptions, scrub};
+pub(crate) use status::{StatusOptions, status};
+pub(crate) use token::{TokenOptions, token};
+pub(crate) use undo::{UndoOptions, undo};

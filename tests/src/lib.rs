@@ -43,21 +43,17 @@ pub fn run_patching(seed: u64, plan: &Plan) -> (Outcome, replica::sim::Coverage)
     replica::sim::run_with_coverage(seed, plan, &mut Workload::new(Mix::HotString))
 }
 
-#[doc = include_str!("released_members.md")]
-///
-#[doc = include_str!("released_members_0_2.md")]
-///
-#[doc = include_str!("released_members_0_3.md")]
-#[cfg(all(doc, feature = "released"))]
-pub mod released_members {}
-
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/start/libraries.md")]
 struct Libraries;
 
 // These pages embed the server, which only this feature links.
-#[cfg(all(doctest, feature = "released"))]
+#[cfg(all(doctest, feature = "guides"))]
 #[doc = include_str!("../../docs/start/own-type.md")]
 #[doc = include_str!("../../docs/offline/rust.md")]
 #[doc = include_str!("../../docs/offline/versions.md")]
 struct Guides;
+
+// Only the examples of the manual use it.
+#[cfg(feature = "guides")]
+use server as _;

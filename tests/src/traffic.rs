@@ -166,7 +166,7 @@ impl Idle {
             match action {
                 ClusterAction::Send(to, gossip) => {
                     self.sent.gossip_messages += 1.0;
-                    self.sent.gossip_bytes += postcard::to_extend(&gossip, Vec::new()).map_or(0, |it| it.len()) as f64;
+                    self.sent.gossip_bytes += postcard::to_vec(&gossip).map_or(0, |it| it.len()) as f64;
                     self.queue.push_back((n, number(to), Packet::Gossip(gossip)));
                 }
                 ClusterAction::View(view) => self.core(n, Event::View(view)),
@@ -186,8 +186,7 @@ impl Idle {
         core.take_wal(Vec::new());
         for action in actions {
             if let Action::Send(to, message) = action {
-                self.sent.anti_entropy_bytes +=
-                    postcard::to_extend(&message, Vec::new()).map_or(0, |it| it.len()) as f64;
+                self.sent.anti_entropy_bytes += postcard::to_vec(&message).map_or(0, |it| it.len()) as f64;
                 self.queue.push_back((n, number(to), Packet::Core(Box::new(message))));
             }
         }

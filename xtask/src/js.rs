@@ -100,7 +100,9 @@ fn build_module(build: Build, name: &str, features: &str) -> Outcome {
     };
     // Sorted by name, the copies of a generic function lie together, where they compress well.
     let passes = ["-Os", "--reorder-functions-by-name", "--strip-debug", "--strip-producers"];
-    run(command_at(wasm_opt).args(passes).arg(built).arg("-o").arg(&module))?;
+    // Inlining a large function saves no time, and makes those copies differ.
+    let inlining = "--one-caller-inline-max-function-size=100";
+    run(command_at(wasm_opt).args(passes).arg(inlining).arg(built).arg("-o").arg(&module))?;
     if uses_own_toolchain(build) { Ok(()) } else { check_size(&module) }
 }
 

@@ -12,12 +12,13 @@ struct Release {
 }
 
 /// The releases whose data and devices the tests use, and the one from which nodes upgrade.
-const ALL: [Release; 5] = [
+const ALL: [Release; 6] = [
     Release { commit: "617f1f0", devices: &[] },
     Release { commit: "9bbccc8", devices: &["device"] },
     Release { commit: "f53710d", devices: &["device", "typed_device", "stuck_device"] },
-    Release { commit: "e7cbd601", devices: &["device"] },
-    Release { commit: "24a699dd", devices: &[] },
+    Release { commit: "e7cbd601", devices: &["device", "typed_device", "moving_device"] },
+    Release { commit: "e7b97625", devices: &["device", "typed_device", "moving_device"] },
+    Release { commit: "24a699dd", devices: &["device", "typed_device", "moving_device"] },
 ];
 
 /// The folder of the programs, whose names end in their commits.

@@ -32,6 +32,7 @@ pub(crate) fn install_for_tests() -> Outcome {
     apt(&[
         ("redis-server --version", "redis-server"),
         ("chromium --version", "chromium"),
+        ("firefox-esr --version", "firefox-esr"),
         ("nginx -v", "nginx-light"),
         ("ip -V", "iproute2"),
         ("ruby -rsidekiq -e0", "ruby-sidekiq"),

@@ -6,58 +6,13 @@ use std::path::{Path, PathBuf};
 /// The layers of a folder, from the top. A module may import only from the rows below its own. A row may name submodules.
 const LAYERS: &[(&str, &[&str])] = &[
     (
-        "server/src",
-        &[
-            "compat",
-            "serve",
-            "runtime http tools",
-            "command",
-            "request",
-            "node",
-            "peer",
-            "clients",
-            "acl keyspace",
-            "config",
-            "storage",
-            "telemetry",
-            "net",
-            "os",
-            "resp error glob json_bytes cold allocator",
-        ],
-    ),
-    (
-        "server/src/command",
-        &[
-            "dispatch",
-            "holding prefetch",
-            "table",
-            "dot",
-            "admin",
-            "transactions",
-            "feed_reader procedures",
-            "feed_calls map_reduce slot_calls snapshot_calls",
-            "batches",
-            "describe scripting",
-            "data",
-            "monitoring eviction one_state",
-            "requests",
-            "execute",
-            "authorize reach",
-            "direct rounds slot_moves",
-            "events timing",
-            "audit metadata_edits",
-            "conflict limits",
-            "spec",
-        ],
-    ),
-    (
         "replica/src",
         &[
             "sim",
             "core coverage",
             "capabilities duplicate_id partition",
             "cluster pack",
-            "application cluster_metadata key_hash message",
+            "application cluster_metadata history key_hash message",
             "operation",
             "store",
             "wal",
@@ -86,19 +41,20 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "replica/src/partition",
         &[
-            "calls/map state",
+            "calls/map calls/trial state",
             "calls/execute causal_order/held calls/reduced causal_order/lost_events causal_order/transfer",
             "calls/procedure anti_entropy/stream anti_entropy/missing integrity/verify",
             "calls/keys causal_order/merge",
-            "write/cancellation compaction/counters",
-            "slot_moves/moved_cells write/eviction write/feed expiry/field_ttl expiry/field_index inspect write/trim expiry/key_ttl write/execute",
+            "causal_order/findings",
+            "calls/results write/cancellation compaction/counters",
+            "slot_moves/moved_cells write/eviction write/feed expiry/field_ttl expiry/field_index inspect write/trim expiry/key_ttl write/execute write/history",
             "slot_moves/references",
             "plain write/remove_plain slot_moves/retraction integrity/scrub_slices",
             "records/cells slot_moves/removed_entries",
             "write/clear expiry/hide write/increment",
             "records/cursor integrity/damaged expiry/key_index write/pending write/remove_by_prefix write/elision",
             "indexes/conflicts indexes/feeds records/open records/walk",
-            "records/actor_table_recovery anti_entropy/lag records/large_value anti_entropy/log compaction/residuals records/meta records/meter causal_order/dependencies write/notes anti_entropy/page_size indexes/ranks calls/reach records/replay compaction/incarnations share compaction/stability write/target causal_order/waiting indexes/watches",
+            "records/actor_table_recovery anti_entropy/lag records/large_value anti_entropy/log compaction/residuals records/meta records/meter records/overlap causal_order/dependencies write/notes anti_entropy/page_size indexes/ranks calls/reach records/replay compaction/incarnations share compaction/stability write/target causal_order/waiting indexes/watches",
         ],
     ),
     (
@@ -238,6 +194,73 @@ fn layer_check_detects_every_form_of_upward_import() {
         ["use crate::low::A;", "use super::top;", "// crate::top", "pub use crate::top::Thing;"].map(found),
         [0; 4]
     );
+}
+
+/// The rooms of the server, in their order. The other modules of its root are for the program `dotted` and for tests.
+const ROOMS: &str = "base storage access cluster pipeline pubsub http types scripts moves feeds documents conflicts history backup eviction admin tools serve";
+
+/// The rooms that a room's first lines allow, as in "Imports: `pipeline` and earlier rooms, `types`."
+fn allowed_rooms(room: &str) -> Vec<&'static str> {
+    let text = std::fs::read_to_string(root().join(format!("server/src/{room}.rs"))).expect("a room");
+    let header = text.lines().take_while(|line| line.starts_with("//!"));
+    let line =
+        header.filter_map(|line| line.strip_prefix("//! Imports: ")).next().expect("a room says what it imports");
+    let line = line.split('.').next().unwrap_or_default();
+    let earlier: Vec<&str> = ROOMS.split(' ').take_while(|other| *other != room).collect();
+    let mut allowed = Vec::new();
+    for part in line.split(", ").filter(|part| *part != "none") {
+        let name = part.split('`').nth(1).expect("a name");
+        let at =
+            earlier.iter().position(|other| *other == name).unwrap_or_else(|| panic!("{name} is not before {room}"));
+        allowed.extend(&earlier[if part.ends_with("and earlier rooms") { 0 } else { at }..=at]);
+    }
+    allowed
+}
+
+/// The faults of a file of a room. A method of a state could be called without an import, so only the state's own room may add one.
+fn room_faults(module: &[&str], allowed: &[&str], text: &str) -> Vec<String> {
+    let code = code(&text.replace("pub use ", "use "));
+    let is_forbidden =
+        |path: &Vec<&str>| path.first().is_some_and(|room| *room != module[0] && !allowed.contains(room));
+    let imported = imports(module, &code, "").into_iter().filter(is_forbidden);
+    let mut faults: Vec<String> = imported.map(|path| format!("imports {}", path.join("::"))).collect();
+    for (state, room) in
+        [("BaseState", "base"), ("StorageState", "storage"), ("ClusterState", "cluster"), ("Host", "pipeline")]
+    {
+        if module[0] != room && code.contains(&format!("impl {state} {{")) {
+            faults.push(format!("adds methods to {state}"));
+        }
+    }
+    faults.into_iter().map(|fault| format!("{} {fault}", module.join("::"))).collect()
+}
+
+#[test]
+fn each_room_of_the_server_imports_only_what_its_first_lines_allow() {
+    let mut faults = Vec::new();
+    for (path, text) in files("server/src", "rs") {
+        let path = path.with_extension("");
+        let module: Vec<&str> = path.iter().skip(2).filter_map(|name| name.to_str()).collect();
+        if !["lib", "main", "allocator", "cli", "internals"].contains(&module[0]) {
+            assert!(ROOMS.split(' ').any(|room| room == module[0]), "add {} to ROOMS", module[0]);
+            faults.extend(room_faults(&module, &allowed_rooms(module[0]), &text));
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn room_check_detects_each_way_to_another_room() {
+    let found = |text| room_faults(&["feeds", "file"], &["pipeline"], text).len();
+    let wrong = [
+        "use crate::backup::A;",
+        "use crate::Node;",
+        "pub use crate::serve::B;",
+        "fn f() { crate::admin::g() }",
+        "impl Host {}",
+    ];
+    assert_eq!(wrong.map(found), [1; 5]);
+    assert_eq!(["use crate::pipeline::Host;", "use super::other;", "use crate::feeds::C;"].map(found), [0; 3]);
+    assert_eq!(allowed_rooms("moves"), ["base", "storage", "access", "cluster", "pipeline", "types"]);
 }
 
 /// A method of `Core` could call any part without an import. The parts' handles borrow only lower parts, so they cannot.
@@ -407,10 +430,10 @@ fn long_tier_names_every_test_program() {
 /// A driver with its own list of switches falls behind the server's, and then checks code that no user runs.
 #[test]
 fn server_and_test_drivers_take_their_features_from_one_function() {
-    let switches = ["use_wal", "log_splices", "send_patches", "send_digests", "set_moves_keys"];
+    let switches = ["use_wal", "log_splices"];
     // The first only checks that partitions load. The others show and test the drivers that users write.
     let without_features = [
-        "server/src/serve/recovery.rs",
+        "server/src/storage/recovery.rs",
         "replica/src/lib.rs",
         "replica/examples/seats/node.rs",
         "replica/tests/all/nodes/drivers.rs",

@@ -192,7 +192,7 @@ impl Arbitrary for Any {
 }
 
 fn round_trips<T: Serialize + for<'de> Deserialize<'de> + PartialEq>(value: &T) -> bool {
-    let (json, binary) = (serde_json::to_string(value).unwrap(), postcard::to_allocvec(value).unwrap());
+    let (json, binary) = (serde_json::to_string(value).unwrap(), postcard::to_vec(value).unwrap());
     serde_json::from_str::<T>(&json).unwrap() == *value && postcard::from_bytes::<T>(&binary).unwrap() == *value
 }
 
@@ -217,8 +217,8 @@ quickcheck! {
 fn serde_uses_text_for_readable_formats_and_bytes_for_binary_ones() {
     let context: CausalContext<u64> = [Dot::new(7, 3)].into_iter().collect();
     assert_eq!(serde_json::to_string(&context).unwrap(), r#""EQAAAAAAAAAHCQ""#);
-    assert_eq!(postcard::to_allocvec(&context).unwrap(), [9, 0, 0, 0, 0, 0, 0, 0, 7, 9]);
-    assert_eq!(postcard::to_allocvec(&CausalContext::<u64>::new()).unwrap(), [0]);
+    assert_eq!(postcard::to_vec(&context).unwrap(), [9, 0, 0, 0, 0, 0, 0, 0, 7, 9]);
+    assert_eq!(postcard::to_vec(&CausalContext::<u64>::new()).unwrap(), [0]);
     let set: Siblings<u64, &str> = Siblings::from_parts([(Dot::new(7, 3), "milk")].into_iter().collect(), context);
     let text = r#"{"live":[[{"actor":7,"counter":3},"milk"]],"context":"EQAAAAAAAAAHCQ"}"#;
     assert_eq!(serde_json::to_string(&set).unwrap(), text);

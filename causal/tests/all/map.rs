@@ -16,7 +16,7 @@ type Map = ReplicatedMap<String, u32>;
 thread_local!(static STARTS: Cell<u64> = const { Cell::new(0) });
 
 fn bytes(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 fn sent<T: Serialize + DeserializeOwned>(value: &T) -> T {

@@ -1,7 +1,7 @@
 //! The example `notes`, as its readers run it: each command is a process, and each device an SQLite file.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 struct World(tempfile::TempDir);
@@ -18,8 +18,8 @@ impl World {
     /// What the device says, errors included.
     fn notes(&self, device: &str, arguments: &[&str]) -> String {
         let tests = std::env::current_exe().unwrap();
-        let example = tests.parent().and_then(Path::parent).unwrap().join("examples/notes");
-        assert!(example.exists(), "first: cargo build -p causal --all-features --example notes");
+        let example = tests.ancestors().map(|directory| directory.join("examples/notes")).find(|it| it.exists());
+        let example = example.expect("first: cargo build -p causal --all-features --example notes");
         let run = Command::new(example).current_dir(self.0.path()).arg(device).args(arguments).output().unwrap();
         String::from_utf8([run.stdout, run.stderr].concat()).unwrap()
     }

@@ -146,4 +146,12 @@ impl<C: Content + 'static> Document<C> {
     pub async fn delete_async(&self) -> Result<(), DeviceError> {
         self.unblocked(move |document| document.delete()).await
     }
+
+    /// Like [`Self::undelete`], for async code on tokio.
+    ///
+    /// # Errors
+    /// Those of [`Self::undelete`].
+    pub async fn undelete_async(&self) -> Result<bool, DeviceError> {
+        self.unblocked(move |document| document.undelete()).await
+    }
 }

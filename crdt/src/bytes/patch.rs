@@ -16,6 +16,8 @@ const MAGIC: &[u8; 3] = b"dcp";
 /// Added to the number of shared dots if the checksum leaves out the anchors of elements, which one side may have compacted.
 /// An earlier release then finds another number than its own, and skips the comparison.
 const WITHOUT_ANCHORS: u64 = 1 << 62;
+/// In place of that number if the patch answers no digest. No state has so many dots.
+const UNCOMPARED: u64 = WITHOUT_ANCHORS - 1;
 
 /// The changes that the sender of a [`Digest`] lacks. Unlike a plain [diff](State::diff), it reveals an actor that was
 /// used twice, carries [compactions](Replica::compact), and has a checksum.
@@ -65,8 +67,23 @@ impl<S: StoreBytes> State<S> {
 }
 
 impl<S: StoreBytes> Patch<S> {
+    /// Returns a patch without a checksum, from a sender with this context who knows what the receiver lacks.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn uncompared(delta: Delta<S>, context: CausalContext<S::Actor>) -> Self {
+        Self { delta, context, shared: UNCOMPARED, checksum: 0 }
+    }
+
+    /// Returns whether it is the sum of some changes, and answers no digest.
+    #[cfg(feature = "hub")]
+    pub(crate) fn is_sum(&self) -> bool {
+        self.shared == UNCOMPARED
+    }
+
     /// Compares the shared dots with a state's. If that has removed some since its digest, they cannot be compared.
     pub(crate) fn verify(&self, state: &State<S>) -> Result<(), SyncError<S::Actor>> {
+        if self.shared == UNCOMPARED {
+            return Ok(());
+        }
         let shared = state.dots().intersection(&self.context).minus(self.delta.context());
         let (count, omits_anchors) = (self.shared & !WITHOUT_ANCHORS, self.shared & WITHOUT_ANCHORS > 0);
         if shared.len() == count && state.checksum(&shared, omits_anchors) != self.checksum {

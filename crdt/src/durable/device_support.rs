@@ -3,11 +3,12 @@
 use causal::ActorId;
 
 use crate::bytes::change::Changes;
+use crate::durable::edit_clock::EditClock;
 use crate::durable::log::{Record, Replayed};
 use crate::durable::{Deferral, Durable, failed, minter};
 use crate::kernel::repair::Findings;
 use crate::kernel::undo::UndoStack;
-use crate::sync::history::{Advance, Change, History, Version};
+use crate::sync::history::{Advance, Change, History};
 use crate::{Delta, Error, Replica, State, Storage, StoreBytes};
 
 impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
@@ -26,6 +27,30 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     /// Returns the history, which may not be durable yet.
     pub(crate) fn unflushed_history(&self) -> &History<ActorId> {
         &self.history
+    }
+
+    pub(crate) fn history_mut(&mut self) -> &mut History<ActorId> {
+        &mut self.history
+    }
+
+    pub(crate) fn share_clock(&mut self, clock: EditClock) {
+        self.edit_clock = clock;
+    }
+
+    /// Returns the time for an edit that is no change.
+    pub(crate) fn tick(&mut self) -> u64 {
+        self.edit_clock.tick((self.options.clock)(), 0)
+    }
+
+    /// Returns whether some edits are not stored yet.
+    pub(crate) fn has_deferred_edits(&self) -> bool {
+        self.log.has_deferred()
+    }
+
+    /// Makes the next flush replace the storage's contents, because a write that seemed done has failed.
+    pub(crate) fn store_again(&mut self) {
+        self.log.expire();
+        self.log.add(&Record::<ActorId>::Actor(self.id));
     }
 
     /// Makes it repair only when it is told to.
@@ -154,12 +179,12 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     pub(crate) fn replace(
         &mut self,
         state: State<S>,
-        version: Version<ActorId>,
+        mut history: History<ActorId>,
         id: ActorId,
         note: Vec<u8>,
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
-        let history = History::new(version, Vec::new());
+        history.limit_bytes = self.options.history_bytes;
         // The bases know edits by dots that are gone.
         self.log.bases.clear();
         self.migrations = Default::default();

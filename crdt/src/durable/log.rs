@@ -7,7 +7,7 @@ use causal::{ActorBytes, ActorId, DecodeError, Reader, Reason};
 use crate::btree::BTreeMap;
 use crate::bytes::frame::{self, Broken, COMPRESSED_FROM_BYTES, HEAD_BYTES, MAX_PAYLOAD_BYTES};
 use crate::bytes::{put_counted, put_varint};
-use crate::durable::options::OpenError;
+use crate::durable::options::{OpenError, Options};
 use crate::durable::storage::Storage;
 use crate::sync::history::{Advance, Change, History, Version};
 use crate::{Delta, State, StoreBytes};
@@ -23,6 +23,8 @@ const ACTOR: u8 = 1;
 const CHANGE: u8 = 2;
 const JUMP: u8 = 3;
 const NOTE: u8 = 4;
+/// A change of a device, with its source.
+const MARKED_CHANGE: u8 = 5;
 /// Starts a note that is the basis of a migration. The owner's note follows it, so 0.4.0 opens the log and ignores it.
 const BASIS: &[u8] = b"\xffbasis";
 
@@ -52,9 +54,13 @@ impl<A: ActorBytes> Record<'_, A> {
                 out.push(ACTOR);
                 id.write(out);
             }
-            Record::Change(change) => {
+            Record::Change(change) if change.is_plain() => {
                 out.push(CHANGE);
                 change.write(out);
+            }
+            Record::Change(change) => {
+                out.push(MARKED_CHANGE);
+                change.write_after(None, out);
             }
             Record::Jump(version, delta) => {
                 out.push(JUMP);
@@ -81,8 +87,8 @@ fn replay<S: StoreBytes>(payload: &[u8], mut take: impl FnMut(Replayed<S>)) -> R
     while !from.rest().is_empty() {
         take(match from.array()? {
             [ACTOR] => Replayed::Actor(ActorId::read(&mut from)?),
-            [CHANGE] => {
-                let change = Change::read(&mut from)?;
+            [tag @ (CHANGE | MARKED_CHANGE)] => {
+                let change = if tag == CHANGE { Change::read(&mut from) } else { Change::read_after(None, &mut from) }?;
                 let delta = Delta::from_own_bytes(&change.delta)?;
                 Replayed::Advance(Advance::Change(change), delta)
             }
@@ -175,7 +181,7 @@ pub(super) struct Log<T> {
 
 impl<T: Storage> Log<T> {
     /// Reads a log. It writes nothing.
-    pub(super) fn open<S: StoreBytes>(mut storage: T, salvages: bool) -> Result<(Self, Contents<S>), OpenError> {
+    pub(super) fn open<S: StoreBytes>(mut storage: T, options: &Options) -> Result<(Self, Contents<S>), OpenError> {
         let (loaded, name) = (storage.load()?, storage.name());
         let mut log = Self {
             storage,
@@ -191,7 +197,8 @@ impl<T: Storage> Log<T> {
             bases: BTreeMap::new(),
         };
         let Some(causal::Loaded { bytes, is_original }) = loaded else {
-            let history = History::new(Version::default(), Vec::new());
+            let mut history = History::new(Version::default(), Vec::new());
+            history.limit_bytes = options.history_bytes;
             return Ok((log, Contents { id: None, state: State::new(), history, dropped_bytes: 0 }));
         };
         let damaged = |offset: usize| OpenError::Damaged { storage: name.clone(), offset };
@@ -202,6 +209,7 @@ impl<T: Storage> Log<T> {
         };
         let (snapshot, mut at) = frame::decode(&bytes, 0, MAX_PAYLOAD_BYTES).map_err(|_| damaged(0))?;
         let mut contents = Contents::<S>::of_snapshot(&snapshot).map_err(|why| undecoded(why, 0))?;
+        contents.history.limit_bytes = options.history_bytes;
         (log.max_record_bytes, log.snapshot_len) = (burst_bytes(snapshot.len(), 0), at as u64);
         while at < bytes.len() {
             match frame::decode(&bytes[at..], at as u64, MAX_PAYLOAD_BYTES) {
@@ -217,7 +225,7 @@ impl<T: Storage> Log<T> {
                     replayed.map_err(|why| undecoded(why, at))?;
                     (at, log.record_bytes) = (at + len, log.record_bytes + payload.len());
                 }
-                Err(why) if salvages || is_torn(&bytes, at, why) => break,
+                Err(why) if options.salvages || is_torn(&bytes, at, why) => break,
                 Err(_) => return Err(damaged(at)),
             }
         }
@@ -226,7 +234,7 @@ impl<T: Storage> Log<T> {
         log.snapshot_len = (at as u64).min(log.snapshot_len + basis_bytes as u64);
         log.record_bytes -= basis_bytes;
         contents.dropped_bytes = bytes.len() - at;
-        log.len = Some(at as u64).filter(|_| at == bytes.len());
+        log.len = (at == bytes.len()).then_some(at as u64);
         contents.id = contents.id.filter(|_| is_original && at == bytes.len());
         Ok((log, contents))
     }
@@ -351,7 +359,7 @@ impl<T: Storage> Log<T> {
         state: &State<S>,
         history: &History<S::Actor>,
     ) -> io::Result<()> {
-        let is_packed = history.recent.len() > MAX_PLAIN_CHANGES;
+        let is_packed = history.recent.len() > MAX_PLAIN_CHANGES || !history.recent.iter().all(Change::is_plain);
         let mut payload = [&MAGIC[..], &[if is_packed { PACKED } else { PLAIN }]].concat();
         id.write(&mut payload);
         history.version.write(&mut payload);

@@ -37,12 +37,6 @@ fn marker_of<A: ActorBytes + From<ActorId>>(id: ActorId) -> Dot<A> {
     Dot::new(A::from(id), FIRST_DERIVED)
 }
 
-/// Returns whether the context of a change has the run of a migration.
-#[cfg(feature = "hub")]
-pub(crate) fn has_run(context: &CausalContext<ActorId>) -> bool {
-    !records::Migration::ids(context).is_empty()
-}
-
 impl<A, S, T> Durable<S, T>
 where
     A: ActorBytes + From<ActorId> + Send + 'static,

@@ -4,6 +4,8 @@ use std::{fmt, io};
 
 use causal::ActorId;
 
+use crate::sync::history::KEPT_BYTES;
+
 /// The clock, the source of actors and the settings of a [`Durable`](crate::Durable).
 #[non_exhaustive]
 pub struct Options {
@@ -16,6 +18,8 @@ pub struct Options {
     /// Whether a replica whose storage is damaged after its snapshot opens with all before the damage. Its next write
     /// replaces the storage, so copy that first. A sync brings back what other replicas have.
     pub salvages: bool,
+    /// The limit on the latest changes.
+    pub(crate) history_bytes: usize,
 }
 
 impl Options {
@@ -24,7 +28,13 @@ impl Options {
         clock: impl FnMut() -> u64 + Send + 'static,
         new_actor: impl FnMut() -> io::Result<ActorId> + Send + 'static,
     ) -> Self {
-        Self { clock: Box::new(clock), new_actor: Box::new(new_actor), undo_steps: 100, salvages: false }
+        Self {
+            clock: Box::new(clock),
+            new_actor: Box::new(new_actor),
+            undo_steps: 100,
+            salvages: false,
+            history_bytes: KEPT_BYTES,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::Value;
 
 pub use crate::durable::mirror::Mirror;
-use crate::hub::{Content, Device, DeviceError, Peer, RejectedEdit, Secret, Status};
+use crate::hub::{Content, Device, DeviceError, EditClock, Peer, RejectedEdit, Secret, Status};
 use crate::{ChangeEvent, DotStore as _, Json, Loaded, OpenError, Storage};
 
 /// A source of unpredictable secrets.
@@ -97,6 +97,9 @@ macro_rules! any_device {
 any_device! {
     status(&Self)() -> Status;
     unsent(&Self)() -> u64;
+    oldest_unsent_ms(&Self)() -> Option<u64>;
+    hold_edits_after(&mut Self)(time_ms: Option<u64>) -> ();
+    share_clock(&mut Self)(clock: &EditClock) -> ();
     has_edits(&Self)() -> bool;
     is_off_limits(&Self)() -> bool;
     to_json(&Self)() -> Value;
@@ -109,6 +112,7 @@ any_device! {
     store(&mut Self)() -> Result<(), DeviceError>;
     reset(&mut Self)() -> Result<(), DeviceError>;
     delete(&mut Self)() -> Result<(), DeviceError>;
+    undelete(&mut Self)() -> Result<bool, DeviceError>;
     rejected(&Self)() -> Vec<RejectedEdit>;
     dismiss_rejected(&mut Self)(id: &str) -> Result<bool, DeviceError>;
     reject_unsent(&mut Self)(reason: &str) -> Result<bool, DeviceError>;

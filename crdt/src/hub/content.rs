@@ -4,10 +4,8 @@ use causal::{ActorId, CausalContext};
 use serde_json::Value;
 
 use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
-use crate::hub::rejected::RejectedChange;
+use crate::hub::withdrawal::Replayable;
 use crate::kernel::rebase::Rebase;
-use crate::kernel::repair::{Address, Link};
-use crate::types::json::withdrawal::Withdrawal;
 use crate::{Counter, DotStore, Edit, Error, Json, OpenError, State, StoreBytes};
 
 /// The contents of a document: [`Json`], or a type of the app as [`Typed`](super::Typed).
@@ -55,6 +53,9 @@ pub trait Content: Synced {
 pub(super) trait Synced: StoreBytes<Actor = ActorId> {
     const IS_TYPED: bool;
 
+    /// The type as which a node merges it. That reads the same deltas.
+    type AtNode: Replayable;
+
     /// Returns whether all that a delta inserts into a sequence is anchored in it. Elements that are `seen` need no anchors.
     fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool;
 
@@ -69,24 +70,8 @@ pub(super) trait Synced: StoreBytes<Actor = ActorId> {
         None
     }
 
-    /// Plans how to take back the unsent edits at some places. Returns `None` if the document has no addresses.
-    fn withdrawal(_ours: &State<Self>, _theirs: &State<Self>, _places: &[Address<ActorId>]) -> Option<Withdrawal> {
-        None
-    }
-
-    /// Describes each unsent edit, unless the document has no addresses.
-    fn describe_unsent(_ours: &State<Self>, _theirs: &State<Self>) -> Option<Vec<RejectedChange>> {
-        None
-    }
-
-    /// Makes a correction that [`Self::withdrawal`] has planned.
-    fn correct(
-        _root: &mut Edit<'_, Self>,
-        _place: &[Link<ActorId>],
-        _value: Option<&Value>,
-    ) -> Result<(), Error<ActorId>> {
-        Ok(())
-    }
+    /// Returns it in the form that a node has.
+    fn at_node(&self) -> Self::AtNode;
 
     /// Returns the name of another type that the document holds, unless an actor that is not the device's has written this one.
     fn other_type(&self, _is_own: &dyn Fn(&ActorId) -> bool) -> Option<String> {
@@ -97,6 +82,24 @@ pub(super) trait Synced: StoreBytes<Actor = ActorId> {
     #[cfg(any(unix, windows))]
     fn has_type_of(&self, _delta: &Self) -> bool {
         true
+    }
+
+    /// Returns the dots of the removed values that the state still holds, and that a device does not need. O(n).
+    #[cfg(any(unix, windows))]
+    fn withheld_dots(&self) -> CausalContext<ActorId> {
+        CausalContext::new()
+    }
+
+    /// Returns whether a merged delta may hold a withheld value, or may have moved one into view.
+    #[cfg(any(unix, windows))]
+    fn concerns_withheld(&self, _delta: &crate::Delta<Self>) -> bool {
+        false
+    }
+
+    /// Returns whether it has the removal of a tree's node, for which values may be withheld. O(n).
+    #[cfg(any(unix, windows))]
+    fn has_tree_removals(&self) -> bool {
+        false
     }
 }
 
@@ -126,6 +129,8 @@ impl Content for Json {
 impl Synced for Json {
     const IS_TYPED: bool = false;
 
+    type AtNode = Self;
+
     fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
         self.has_anchors_of(delta, seen)
     }
@@ -143,19 +148,7 @@ impl Synced for Json {
         Some(self)
     }
 
-    fn withdrawal(ours: &State<Self>, theirs: &State<Self>, places: &[Address<ActorId>]) -> Option<Withdrawal> {
-        Some(Withdrawal::of_places(ours, theirs, places))
-    }
-
-    fn describe_unsent(ours: &State<Self>, theirs: &State<Self>) -> Option<Vec<RejectedChange>> {
-        Some(Withdrawal::describe_all(ours, theirs))
-    }
-
-    fn correct(
-        root: &mut Edit<'_, Self>,
-        place: &[Link<ActorId>],
-        value: Option<&Value>,
-    ) -> Result<(), Error<ActorId>> {
-        root.correct(place, value)
+    fn at_node(&self) -> Self {
+        self.clone()
     }
 }

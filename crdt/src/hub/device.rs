@@ -6,6 +6,7 @@ mod holders;
 mod initial;
 mod link;
 mod rejections;
+mod unsent;
 
 use std::ops::Deref;
 use std::sync::mpsc::Receiver;
@@ -23,6 +24,8 @@ use crate::hub::device::link::Link;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
+use crate::hub::rebase::Rebased;
+use crate::sync::history::History;
 use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
 /// The life of a document that was deleted before any node heard of it. No creation has this name, so a node answers that
@@ -39,7 +42,8 @@ pub enum Status {
     Syncing,
     /// The key's write quorum holds every edit that this device has, and the device has all that the node has told it of.
     Synced,
-    /// The document was deleted. The device keeps its last value and refuses edits until it is reset.
+    /// The document was deleted. The device keeps its last value and refuses edits until it is reset or
+    /// [undeleted](Device::undelete).
     Deleted,
     /// The document cannot sync now.
     Failed(Problem),
@@ -117,6 +121,12 @@ pub struct Device<T, C: Content = Json> {
     backoff: Backoff,
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
+    /// The size of the history when it was last trimmed.
+    trimmed_bytes: usize,
+    /// The time after which edits wait for those of other documents.
+    held_after_ms: u64,
+    /// The number of its own changes when it last found that they do not cancel each other.
+    uncancelled: u64,
     link: Option<Link<C>>,
     /// The mirror that was last returned.
     spare: Option<Mirror<C>>,
@@ -124,6 +134,11 @@ pub struct Device<T, C: Content = Json> {
 
 fn lock(secrets: &Mutex<Vec<Secret>>) -> MutexGuard<'_, Vec<Secret>> {
     secrets.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// After a withdrawal, the changes of one actor have the dots of others.
+fn has_written_as<T: Storage, C: Content>(actor: &ActorId, durable: &Durable<C, T>) -> bool {
+    durable.unflushed_history().version.of(actor).count > 0 || durable.state().context().of(actor).is_some()
 }
 
 impl<T, C: Content + fmt::Debug> fmt::Debug for Device<T, C> {
@@ -168,7 +183,8 @@ impl<T: Storage, C: Content> Device<T, C> {
         let (drawn, name) = (Arc::default(), storage.name());
         let draws = Arc::clone(&drawn);
         let new_actor = move || random().inspect(|secret| lock(&draws).push(*secret)).map(|secret| actor_of(&secret));
-        let mut durable = Durable::<C, T>::open_with(storage, Options::new(clock, new_actor))?;
+        let options = Options { history_bytes: unsent::MAX_HISTORY_BYTES, ..Options::new(clock, new_actor) };
+        let mut durable = Durable::<C, T>::open_with(storage, options)?;
         durable.leave_repairs_to_node();
         let metadata = DeviceMetadata::from_bytes(durable.note())
             .map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
@@ -185,6 +201,9 @@ impl<T: Storage, C: Content> Device<T, C> {
             prefers_patch: false,
             backoff: Backoff::default(),
             confirmed,
+            trimmed_bytes: 0,
+            held_after_ms: u64::MAX,
+            uncancelled: 0,
             link: None,
             spare: None,
         };
@@ -207,8 +226,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Queues the metadata for the next write, with the secrets of the current actor and of all that have edited.
     fn save_metadata(&mut self) {
         self.metadata.add_secrets(lock(&self.drawn).drain(..));
-        let (current, version) = (self.durable.actor(), &self.durable.unflushed_history().version);
-        self.metadata.secrets.retain(|actor, _| actor == current || version.of(actor).count > 0);
+        self.metadata.secrets.retain(|actor, _| actor == self.durable.actor() || has_written_as(actor, &self.durable));
         self.durable.set_note(self.metadata.to_bytes());
     }
 
@@ -225,7 +243,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         &mut self,
         work: impl FnOnce(&mut Durable<C, T>) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.link.iter_mut().for_each(Link::note_edit);
+        self.trim_history();
         if !self.metadata.has_only_migrations {
             return work(self.editable()?);
         }
@@ -391,6 +409,8 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// # Errors
     /// [`DeviceError`].
     pub fn undo(&mut self) -> Result<bool, DeviceError> {
+        // The undo may cancel all edits that the token does not allow.
+        self.link.iter_mut().for_each(Link::try_forbidden_again);
         self.as_user(|durable| Ok(durable.undo()?))
     }
 
@@ -422,20 +442,58 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// It removes the document that this device has synced with, and not one that was created under the key since. A copy
     /// that has edits or defaults and has never synced is a document of its own, so nothing else is removed with it.
     ///
+    /// The node learns which edits the copy had, so it can tell whether the deletion also removes others.
+    ///
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn delete(&mut self) -> Result<(), DeviceError> {
-        let DeviceMetadata { is_deleted, mut lives, .. } = self.metadata.clone();
+        let DeviceMetadata { is_deleted, is_deleting, mut lives, mut deleted_version, .. } = self.metadata.clone();
+        // An earlier call has emptied the copy, and its version still holds.
+        if !is_deleting {
+            deleted_version = self.version().clone();
+        }
         if lives.is_empty() && (self.has_edits() || self.durable.has_defaults()) {
             lives.insert(UNSENT_LIFE.to_vec());
         }
         let discarded = self.value_to_discard();
-        self.clear(DeviceMetadata { is_deleted, is_deleting: !is_deleted, lives, discarded, ..self.metadata.cleared() })
+        let deleted_ms = self.durable.tick();
+        let deletion = DeviceMetadata { is_deleted, is_deleting: !is_deleted, deleted_ms, ..self.metadata.cleared() };
+        self.clear(DeviceMetadata { lives, discarded, deleted_version, ..deletion })
+    }
+
+    /// Brings back a [deleted](Status::Deleted) document from this copy, and disconnects. Returns `false`, and changes nothing, if
+    /// the status is another or the copy is empty, as it is after this device's own deletion.
+    ///
+    /// The next connection uploads the whole copy as a new document, or merges it into one that the key holds by then. It
+    /// counts as [unsent](Self::unsent) until a node confirms it. The undo history ends.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn undelete(&mut self) -> Result<bool, DeviceError> {
+        if !self.metadata.is_deleted || !self.has_edits() {
+            return Ok(false);
+        }
+        let deleted = self.metadata.clone();
+        // A copy without lives creates the document, and then uploads all that the node lacks.
+        self.metadata.lives.clear();
+        self.metadata.is_deleted = false;
+        self.metadata.has_only_migrations = false;
+        self.save_metadata();
+        // An edit of its own makes the upload count as unsent, also if all others were confirmed or are not this device's.
+        if let Err(why) = self.durable.edit(|root| root.session.mint()) {
+            self.metadata = deleted;
+            self.save_metadata();
+            return Err(why.into());
+        }
+        self.durable.clear_undo_history();
+        self.link = None;
+        Ok(true)
     }
 
     fn clear(&mut self, metadata: DeviceMetadata) -> Result<(), DeviceError> {
         let actor = self.durable.new_actor()?;
-        self.replace(State::new(), Version::default(), actor, metadata, true)?;
+        let empty = Rebased::unchanged(State::new(), History::new(Version::default(), Vec::new()));
+        self.replace(empty, actor, metadata, true)?;
         if self.durable.drop_defaults() {
             self.durable.publish_replacement(true, true);
         }
@@ -446,14 +504,15 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Replaces the replica, and goes on as an actor that was just drawn.
     fn replace(
         &mut self,
-        state: State<C>,
-        version: Version,
+        rebased: Rebased<C>,
         actor: ActorId,
         mut metadata: DeviceMetadata,
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
         metadata.add_secrets(lock(&self.drawn).drain(..));
-        self.durable.replace(state, version, actor, metadata.to_bytes(), is_local)?;
+        self.durable.replace(rebased.state, rebased.history, actor, metadata.to_bytes(), is_local)?;
+        *self.durable.findings() = rebased.findings;
+        self.uncancelled = 0;
         (self.confirmed, self.metadata) = (metadata.confirmed, metadata);
         Ok(())
     }

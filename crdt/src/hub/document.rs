@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::bytes::{put_counted, type_hash};
 use crate::durable::minter;
+use crate::hub::json_change::CheckedEdit;
 use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts};
 use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
@@ -39,6 +40,8 @@ pub struct Hub {
     view: OnceLock<(Json, Vec<Siblings>)>,
     /// The JSON after the repair that it needs, from the first read until the next change.
     repaired: OnceLock<Option<Json>>,
+    /// The dots that a device's edit has written, from its review until the end of its check.
+    checked: Option<CheckedEdit>,
 }
 
 impl Author {
@@ -182,6 +185,7 @@ impl Hub {
         }
         let mut includes = vec![true; parts.len()];
         self.forget_views();
+        self.end_check();
         self.json.load(json, &mut includes)?;
         self.json.review_findings();
         self.typed.load(typed, &mut includes).map(|()| includes)
@@ -337,6 +341,19 @@ impl Hub {
         }
     }
 
+    /// Returns whether a push that [deletes](Request::deletes) would remove edits that its device had not seen. The repairs and
+    /// compactions of nodes count as edits. A device of 0.6.0 does not say what it has seen, so that counts as nothing.
+    #[must_use]
+    pub fn has_edits_unseen_by(&self, request: &Request<'_>) -> bool {
+        for version in [self.json.version(), self.typed.version()] {
+            // After a rollback, the device has other edits under the same numbers.
+            if !version.beyond(&request.version).is_empty() || version.agrees(&request.version).is_err() {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Merges the upload of a push. Returns what to store, and the answer once that is done. A repeated upload adds nothing.
     ///
     /// # Errors
@@ -351,6 +368,8 @@ impl Hub {
     /// Like [`Self::push`] with the [repair](Self::repair) that follows it, and lists what they have changed. For JSON that costs
     /// what the upload does. For a typed document it is O(n).
     ///
+    /// Pass it [one edit](Request::edits) at a time, and call [`Self::end_check`] once that is accepted.
+    ///
     /// # Errors
     /// Those of [`Self::push`] and [`Self::repair`], and if the list would be too large.
     pub fn push_for_review(
@@ -364,31 +383,32 @@ impl Hub {
         let earlier_repair = self.repair(author, wall_ms).map_err(failed)?;
         let typed_before = request.is_typed.then(|| self.typed.state().view());
         self.json.review = Some(Review::new());
+        self.typed.review = Some(Review::new());
         let pushed = self.push(request).and_then(|(part, answer)| {
             let repair = self.repair(author, wall_ms).map_err(failed)?;
             Ok((earlier_repair.and(part).and(repair), answer))
         });
-        let mut review = self.json.review.take().unwrap_or_else(Review::new);
+        let [json, typed] = [self.json.review.take(), self.typed.review.take()];
+        let mut review = if request.is_typed { typed } else { json }.unwrap_or_else(Review::new);
         let (part, answer) = pushed?;
         if let Some(before) = typed_before {
-            self.review_typed(before, &mut review);
+            review.add_typed(before, self.typed.state());
         }
         review.is_refill = request.refills();
         review.check_size()?;
+        self.checked = Some(CheckedEdit(review.written.clone()));
         Ok((part, answer, review))
     }
 
-    /// Lists how the typed document and its siblings differ from an earlier view.
-    fn review_typed(&self, (old, old_siblings): (Value, Vec<Siblings>), review: &mut Review) {
-        let (new, new_siblings) = self.typed.state().view();
-        review.add_differences(&mut Vec::new(), Some(&old), Some(&new), false);
-        for (mut path, values) in new_siblings {
-            let is_known =
-                |value: &Value| old_siblings.iter().any(|(place, old)| *place == path && old.contains(value));
-            let losers: Vec<&Value> = values.iter().skip(1).filter(|value| !is_known(value)).collect();
-            for loser in losers {
-                review.add_differences(&mut path, values.first(), Some(loser), true);
-            }
-        }
+    /// Returns the edit whose check is running, if any. An edit of the node is then one of that check.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checked(&self) -> Option<CheckedEdit> {
+        self.checked.clone()
+    }
+
+    /// Notes that the check of the last [reviewed](Self::push_for_review) edit is over.
+    pub fn end_check(&mut self) {
+        self.checked = None;
     }
 }

@@ -17,7 +17,7 @@ pub enum Change {
     SetText(String),
     /// Sets one of the values that the place could have, and resolves all its conflicts.
     Choose(Value),
-    /// Resolves the conflict with this id by choosing one of its values.
+    /// Resolves the conflict with this id by choosing one of its values. Fails with [`Error::Stale`] if there is none.
     Resolve(String, usize),
     Remove,
     /// An amount, and the sum. That is set instead if all increments together would overflow.
@@ -42,6 +42,22 @@ pub fn resolve_each(root: &mut Edit<'_, Json>, choices: BTreeMap<String, usize>)
     root.resolve_each(choices)
 }
 
+/// The edit of a device that a bucket's function is checking.
+#[cfg(any(unix, windows))]
+#[derive(Clone, Debug)]
+pub struct CheckedEdit(pub(super) causal::CausalContext<ActorId>);
+
+#[cfg(any(unix, windows))]
+impl CheckedEdit {
+    /// Ends an edit of that function, so that it erases no write of a device that it has not read.
+    ///
+    /// # Errors
+    /// If no dot can be minted.
+    pub fn complete(&self, root: &mut Edit<'_, Json>) -> Result<(), Error<ActorId>> {
+        root.complete_check(&self.0)
+    }
+}
+
 impl Change {
     /// Makes the edit at a path below the root.
     ///
@@ -52,7 +68,10 @@ impl Change {
             // A Redis client that sets an array has not seen its removed elements.
             Self::Set(value) => root.at(path, |place| place.or_fail_all(|place| place.write(&value))),
             Self::Choose(value) => root.at(path, |place| place.set_and_resolve(&value, |_| true)),
-            Self::Resolve(id, choice) => root.resolve(&id, choice).map(drop),
+            Self::Resolve(id, choice) => {
+                let is_found = root.resolve(&id, choice)?;
+                if is_found { Ok(()) } else { Err(Error::Stale) }
+            }
             Self::SetText(text) => root.at(path, |place| place.set_text(&text)),
             Self::Remove => root.remove_at(path),
             Self::Add(amount, sum) => root.at(path, |place| match place.add(amount) {

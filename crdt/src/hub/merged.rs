@@ -7,6 +7,7 @@ use causal::{ActorId, CausalContext, DecodeError};
 use crate::durable::minter;
 use crate::hub::content::Synced;
 use crate::hub::message::{Change, Down, Lives, Up, Version};
+use crate::hub::news::{News, Receiver, may_reveal, names_removed_keys, news_of, patch_for};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::review::Review;
 use crate::hub::subscription::Request;
@@ -112,23 +113,44 @@ impl<C: Synced> Merged<C> {
         if !self.history.version.beyond(&stored).is_empty() || stored.agrees(&self.history.version).is_err() {
             *self = Self::default();
         }
-        for (version, snapshot) in snapshots {
-            if !version.beyond(&self.history.version).is_empty() {
-                self.join(version, State::from_snapshot(snapshot)?);
-            }
-        }
-        for (change, at) in changes {
-            let head = self.history.version.of(&change.actor);
-            includes[at] &= change.after.count <= head.count;
-            if change.after == head {
-                let delta = Delta::from_own_bytes(&change.delta)?;
-                // A device that has sent two nodes different edits under one dot loses one of them.
-                if self.replica.state_mut().check(&delta).is_ok() {
-                    self.take(Advance::Change(change), &delta);
-                }
+        let parts = Parts { changes, snapshots };
+        let is_cached = !self.history.version.is_empty();
+        let has_edited_removed = self.merge_parts(&parts, includes)?;
+        // A repair needs the contents of what was removed. An earlier load or edit has dropped them, but the parts may have them.
+        if is_cached && has_edited_removed {
+            let mut fresh = Self::default();
+            fresh.merge_parts(&parts, includes)?;
+            // They do not if a snapshot has the removal. Then only this replica may still know the contents.
+            if !self.needs_repair() || fresh.replica.findings.journal.has_removals_of(&self.replica.findings.journal) {
+                *self = fresh;
             }
         }
         Ok(())
+    }
+
+    /// Merges what it lacks of parts whose changes are sorted. Returns whether a change has written inside a removed value.
+    fn merge_parts(&mut self, parts: &Parts<'_>, includes: &mut [bool]) -> Result<bool, DecodeError> {
+        for (version, snapshot) in &parts.snapshots {
+            if !version.beyond(&self.history.version).is_empty() {
+                self.join(version.clone(), State::from_snapshot(snapshot)?);
+            }
+        }
+        let mut has_edited_removed = false;
+        for (change, at) in &parts.changes {
+            let head = self.history.version.of(&change.actor);
+            includes[*at] &= change.after.count <= head.count;
+            if change.after == head {
+                let delta = Delta::<C>::from_own_bytes(&change.delta)?;
+                // A device that has sent two nodes different edits under one dot loses one of them.
+                if self.replica.state_mut().check(&delta).is_ok() {
+                    if let (Some(ours), Some(theirs)) = (self.state().as_json(), delta.touched().as_json()) {
+                        has_edited_removed |= ours.has_removed_target_of(theirs);
+                    }
+                    self.take(Advance::Change(change.clone()), &delta);
+                }
+            }
+        }
+        Ok(has_edited_removed)
     }
 
     /// Returns a copy that has been [repaired](Self::repair), unless that would change nothing. O(n) after a merge that may
@@ -207,8 +229,9 @@ impl<C: Synced> Merged<C> {
         self.replica.findings = findings;
     }
 
-    fn take(&mut self, step: Advance<ActorId>, delta: &Delta<C>) {
-        if let Advance::Change(change) = &step {
+    fn take(&mut self, mut step: Advance<ActorId>, delta: &Delta<C>) {
+        if let Advance::Change(change) = &mut step {
+            change.names_removed_keys = names_removed_keys(delta, self.replica.state_mut());
             self.replica.findings.change_ms = Some(change.head().at_ms);
         }
         let before = self.review.as_mut().and_then(|review| review.begin(self.replica.state(), delta));
@@ -296,28 +319,53 @@ impl<C: Synced> Merged<C> {
         let (state, version) = (self.replica.state(), &self.history.version);
         version.agrees(&request.version)?;
         let theirs = Some(request.body).filter(|body| !body.is_empty()).map(Digest::from_bytes).transpose()?;
-        let patch = theirs.map(|digest| state.patch(&digest).to_bytes());
-        let news = match (&patch, self.history.missing(&request.version)) {
-            (Some(patch), _) => Some(Down::Patch(version.clone(), patch)),
-            (None, Some(all)) => (!all.is_empty()).then(|| Down::Changes(all.into_iter().cloned().collect())),
-            (None, None) => Some(Down::AskDigest),
+        let missing = self.history.missing(&request.version);
+        let patch = |digest: &Digest<C>| vec![News::Patch(version.clone(), patch_for(state, digest).to_bytes())];
+        let news = match (theirs, missing) {
+            (Some(digest), _) => Some(patch(&digest)),
+            (None, Some(_)) if request.may_lack_withheld() && state.has_tree_removals() => None,
+            (None, Some(missing)) if !C::IS_TYPED && matches!(missing[..], [only] if !only.names_removed_keys) => {
+                Some(vec![News::Changes(vec![missing[0].clone()])])
+            }
+            (None, Some(missing)) => {
+                let news = news_of(state, &missing, Receiver::of(request, &self.history, &missing));
+                news.or_else(|| request.version.is_empty().then(|| patch(&State::<C>::new().digest())))
+            }
+            (None, None) => None,
         };
+        let mut answer = vec![Down::Opened(limit_bytes, lives.clone())];
+        let mut parts = news.unwrap_or_else(|| {
+            answer.push(Down::AskDigest);
+            Vec::new()
+        });
+        for part in &mut parts {
+            answer.push(match part {
+                News::Changes(changes) => Down::Changes(std::mem::take(changes)),
+                News::Patch(heads, patch) => Down::Patch(heads.clone(), patch),
+            });
+        }
         let ours = request.wants_digest.then(|| state.digest().to_bytes());
-        let (opened, have) = (Down::Opened(limit_bytes, lives.clone()), Down::Have(version.clone()));
-        let all = [Some(opened), news, Some(have), ours.as_deref().map(Down::Digest)];
-        Ok(Down::answer(&all.into_iter().flatten().collect::<Vec<_>>()))
+        answer.push(Down::Have(version.clone()));
+        answer.extend(ours.as_deref().map(Down::Digest));
+        Ok(Down::answer(&answer))
     }
 
     pub(super) fn push(&mut self, request: &Request<'_>) -> Result<(Part, Vec<u8>), Problem> {
         let (mut uploaded, mut part) = (Version::default(), vec![CHANGES]);
         let mut is_jump = false;
+        let mut reveals = false;
         match Up::from_bytes(request.body)? {
             Up::Create => {}
             Up::Changes(changes) => {
-                for change in changes {
+                for change in &changes {
                     uploaded.raise(&change.actor, change.head());
-                    self.accept(change, &request.actors, &mut part)?;
+                    if change.end_of_run.is_some() {
+                        is_jump |= self.accept_run(change, &request.actors)?;
+                    } else {
+                        is_jump |= self.accept(change.clone(), &request.actors, &mut part)?;
+                    }
                 }
+                reveals = changes.iter().any(|change| may_reveal(self.replica.state(), change));
             }
             Up::Patch([base, _], _) | Up::Refill([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
                 return Err(
@@ -340,7 +388,11 @@ impl<C: Synced> Merged<C> {
             1 => Part::None,
             _ => Part::Changes(part),
         };
-        Ok((part, Down::answer(&[Down::Done(uploaded)])))
+        let mut answer = vec![Down::Done(uploaded)];
+        if reveals || (is_jump && C::IS_TYPED) {
+            answer.push(Down::AskDigest);
+        }
+        Ok((part, Down::answer(&answer)))
     }
 
     /// Merges a patch that writes as these actors, and returns whether the hub lacked it.
@@ -356,27 +408,59 @@ impl<C: Synced> Merged<C> {
         Ok(is_new)
     }
 
-    /// Merges a device's change and appends it to `part`, unless the hub has it.
-    fn accept(&mut self, change: Change, actors: &BTreeSet<ActorId>, part: &mut Vec<u8>) -> Result<(), Problem> {
+    /// Merges a run of a device's changes, and returns whether the hub lacked any. It may have the first ones.
+    fn accept_run(&mut self, run: &Change, actors: &BTreeSet<ActorId>) -> Result<bool, Problem> {
+        let ours = self.history.version.of(&run.actor);
+        let [mut before, mut after] = [Version::default(), Version::default()];
+        before.raise(&run.actor, run.after);
+        after.raise(&run.actor, run.head());
+        if !actors.contains(&run.actor) {
+            return Err(not_own());
+        }
+        if ours.count < run.after.count {
+            return Err(lacks_earlier());
+        }
+        self.history.version.agrees(&before).and(self.history.version.agrees(&after))?;
+        let is_new = ours.count < run.count();
+        if is_new {
+            let (delta, _) = self.checked_delta(run, actors)?;
+            self.take(Advance::Jump(after), &delta);
+        }
+        Ok(is_new)
+    }
+
+    fn checked_delta(&mut self, change: &Change, actors: &BTreeSet<ActorId>) -> Result<(Delta<C>, Fit), Problem> {
+        let delta = Delta::from_bytes(&change.delta)?;
+        if !delta.is_named() {
+            return Err(ProblemKind::Invalid.because("a change must name the places that it edits"));
+        }
+        self.check(&delta, actors).map(|fit| (delta, fit))
+    }
+
+    /// Merges a device's change and appends it to `part`, unless the hub has it. Returns whether it is left out of the history instead.
+    fn accept(&mut self, change: Change, actors: &BTreeSet<ActorId>, part: &mut Vec<u8>) -> Result<bool, Problem> {
         let (ours, head) = (self.history.version.of(&change.actor), change.head());
         if !actors.contains(&change.actor) {
-            Err(ProblemKind::Forbidden.because("a device can upload only its own edits"))
+            Err(not_own())
         } else if ours == change.after && head.count <= causal::MAX_COUNTER {
-            let delta = Some(Delta::from_bytes(&change.delta)?).filter(Delta::is_named);
-            let delta =
-                delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
-            self.check(&delta, actors)?;
+            let (delta, fit) = self.checked_delta(&change, actors)?;
             // A merge would take such a dot for one that was removed.
             if !minted(&delta.touched().dots()).intersection(self.replica.state().context()).is_empty() {
                 return Err(SyncError::ActorReused.into());
             }
+            if fit == Fit::ForStateOnly {
+                let mut version = Version::default();
+                version.raise(&change.actor, head);
+                self.take(Advance::Jump(version), &delta);
+                return Ok(true);
+            }
             change.write(part);
             self.take(Advance::Change(change), &delta);
-            Ok(())
+            Ok(false)
         } else if ours.count < change.after.count {
-            Err(ProblemKind::Missing.because("the node lacks an earlier edit of this device"))
+            Err(lacks_earlier())
         } else if ours == head || ours.count > head.count {
-            Ok(())
+            Ok(false)
         } else {
             Err(SyncError::ActorReused.into())
         }
@@ -384,7 +468,7 @@ impl<C: Synced> Merged<C> {
 
     /// Checks that a delta writes only as these actors, builds only on what exists, and could come from an edit. Replicas
     /// might merge any other differently.
-    fn check(&mut self, delta: &Delta<C>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
+    fn check(&mut self, delta: &Delta<C>, actors: &BTreeSet<ActorId>) -> Result<Fit, Problem> {
         let state = self.replica.state();
         if !state.has_type_of(delta.touched()) {
             let why = "the device has edits of another type than the document's: reset its copy to discard them";
@@ -402,25 +486,43 @@ impl<C: Synced> Merged<C> {
         if !without(&minted(&delta.touched().dots()), actors).is_empty() {
             return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));
         }
-        if !is_sound(self.replica.state_mut(), delta) {
+        let Some(fit) = fit_of(self.replica.state_mut(), delta) else {
             return Err(
                 ProblemKind::Invalid.because("the delta has a dot at two places, or removes one that it does not name")
             );
-        }
-        self.replica.state_mut().check(delta).map_err(|_| SyncError::ActorReused.into())
+        };
+        self.replica.state_mut().check(delta).map_err(|_| SyncError::ActorReused)?;
+        Ok(fit)
     }
 }
 
-/// Returns whether a delta holds each dot once, and the state will hold none of the others in its context.
-fn is_sound<C: Synced>(state: &mut State<C>, delta: &Delta<C>) -> bool {
+fn not_own() -> Problem {
+    ProblemKind::Forbidden.because("a device can upload only its own edits")
+}
+
+fn lacks_earlier() -> Problem {
+    ProblemKind::Missing.because("the node lacks an earlier edit of this device")
+}
+
+/// Whether a sound delta may enter the history, from which other devices are sent it.
+#[derive(Clone, Copy, PartialEq)]
+enum Fit {
+    ForHistory,
+    ForStateOnly,
+}
+
+/// Returns `None` unless a delta holds each dot once, and the state will hold none of the others in its context.
+fn fit_of<C: Synced>(state: &mut State<C>, delta: &Delta<C>) -> Option<Fit> {
     let (inside, mut count) = (held(delta.touched()), 0_u64);
     delta.touched().each_stray(&C::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
-    let removed = state.removed_by(delta, Purpose::AllDots).dots();
-    let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed);
+    let removed = state.removed_by(delta, Purpose::AllDots);
+    let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed.dots());
     if state.retired.first_unknown(&others).is_some() {
         state.retired = Retired::of(&**state, state.context());
     }
-    count == inside.len() && state.retired.first_unknown(&others).is_none()
+    let is_sound = count == inside.len() && state.retired.first_unknown(&others).is_none();
+    // A change that takes back the removal of a tree's node lacks the values that come back.
+    is_sound.then(|| if removed.has_tree_removals() { Fit::ForStateOnly } else { Fit::ForHistory })
 }
 
 /// Returns the dots that belong to one writer. Any writer may use a derived one, also after another has.

@@ -1,5 +1,6 @@
 //! The messages between a device and a node, for one document.
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use causal::{ActorBytes as _, ActorId, DecodeError, Dot, Reader, Reason};
@@ -15,6 +16,9 @@ pub(super) type Version = history::Version<ActorId>;
 
 /// The name and version of the protocol, as a WebSocket subprotocol.
 pub const SUBPROTOCOL: &str = "dotted.v1";
+/// The whole WebSocket message with which a node asks a client to upload the edits of all its documents in the order in which they
+/// were made, because a check may read one document to judge another.
+pub const UPLOAD_IN_ORDER: &[u8] = &[0, 0, 1];
 /// The limit on a device's presence, as JSON.
 pub const MAX_PRESENCE_BYTES: usize = 2_048;
 
@@ -22,6 +26,8 @@ pub const MAX_PRESENCE_BYTES: usize = 2_048;
 pub(super) const OPEN_TYPED: u8 = 13;
 /// That of [`Up::Refill`].
 pub(super) const REFILL: u8 = 10;
+/// That of [`Up::Changes`] if one of them is a run.
+const CHANGES_WITH_RUNS: u8 = 15;
 
 /// The start of the message of the problem `forbidden`, if the bucket's function has refused an upload. The reason follows.
 const REFUSED: &str = "the backend has refused the edit: ";
@@ -48,6 +54,11 @@ pub(super) fn read_lives(from: &mut Reader<'_>) -> Result<Lives, DecodeError> {
 
 pub(super) fn read_changes(from: &mut Reader<'_>) -> Result<Vec<Change>, DecodeError> {
     std::iter::from_fn(|| (!from.rest().is_empty()).then(|| Change::read(from))).collect()
+}
+
+/// Splits changes into the units that a check accepts or refuses.
+pub(super) fn by_edit<C: Borrow<Change>>(changes: &[C]) -> impl Iterator<Item = &[C]> {
+    changes.chunk_by(|earlier, _| earlier.borrow().count() == 1 && earlier.borrow().at_ms() == 0)
 }
 
 fn rest<'m>(from: &mut Reader<'m>) -> Result<&'m [u8], DecodeError> {
@@ -137,7 +148,7 @@ pub(super) enum Up<'m> {
     /// Like `Patch`, with edits of any actors, which the cluster has lost.
     Refill([Version; 2], &'m [u8]),
     Delete,
-    /// From now on the device takes [`Down::Refused`]. It says so only to a node that has refused an upload.
+    /// From now on the device takes [`Down::Refused`]. Only one of 0.6.0 says so, to a node that has refused an upload.
     WantRefusals,
 }
 
@@ -154,6 +165,12 @@ impl<'m> Up<'m> {
             Self::Close => out.push(1),
             Self::Prove(secret) => out.extend([&[2], &secret[..]].concat()),
             Self::Create => out.push(3),
+            Self::Changes(changes) if changes.iter().any(|change| change.end_of_run.is_some()) => {
+                out.push(CHANGES_WITH_RUNS);
+                for (at, change) in changes.iter().enumerate() {
+                    change.write_after(changes[..at].last(), &mut out);
+                }
+            }
             Self::Changes(changes) => {
                 out.push(4);
                 changes.iter().for_each(|change| change.write(&mut out));
@@ -189,6 +206,13 @@ impl<'m> Up<'m> {
             [REFILL] => Self::Refill([Version::read(from)?, Version::read(from)?], rest(from)?),
             [12] => Self::Delete,
             [14] => Self::WantRefusals,
+            [CHANGES_WITH_RUNS] => {
+                let mut changes = Vec::new();
+                while !from.rest().is_empty() {
+                    changes.push(Change::read_after(changes.last(), from)?);
+                }
+                Self::Changes(changes)
+            }
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use causal::{ActorId, DecodeError, Reader, Reason};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::btree::BTreeMap;
-use crate::hub::message::{Lives, Secret, actor_of, read_lives, write_lives};
+use crate::hub::message::{Lives, Secret, Version, actor_of, read_lives, write_lives};
 use crate::hub::rejected::RejectedEdit;
 
 /// It follows the last secret if there is more to store. That is JSON, padded with spaces to the length of some secrets. So an
@@ -18,6 +18,10 @@ pub(super) struct DeviceMetadata {
     pub(super) is_deleted: bool,
     /// Whether the device has deleted the document, and no node has confirmed that.
     pub(super) is_deleting: bool,
+    /// The time of that deletion, which orders it among the edits of other documents.
+    pub(super) deleted_ms: u64,
+    /// The changes that the copy had at that deletion. A node keeps the document in its history if it has others.
+    pub(super) deleted_version: Version,
     pub(super) lives: Lives,
     pub(super) secrets: BTreeMap<ActorId, Secret>,
     /// The number of its own changes that a node had confirmed when this was stored.
@@ -66,8 +70,17 @@ impl DeviceMetadata {
         out.extend(self.secrets.values().flatten());
         let discarded = if self.is_deleting { self.discarded.as_deref() } else { None };
         let has_values = discarded.is_some() || !self.refused.all.is_empty();
-        if self.has_only_migrations || self.withdrawals > 0 || has_values {
-            let counts = json!([self.has_only_migrations, self.withdrawals]);
+        let has_counts = self.has_only_migrations || self.withdrawals > 0 || self.is_deleting;
+        if has_counts || has_values {
+            let mut version = Vec::new();
+            self.deleted_version.write(&mut version);
+            let version: Value = version.into_iter().collect();
+            let counts = Value::Array(vec![
+                self.has_only_migrations.into(),
+                self.withdrawals.into(),
+                self.deleted_ms.into(),
+                version,
+            ]);
             let refused = if self.refused.all.is_empty() { "[]" } else { &self.refused.json };
             let discarded = discarded.map(|value| format!(",{value}")).unwrap_or_default();
             let mut json = format!("[{counts},{refused}{discarded}]").into_bytes();
@@ -100,9 +113,27 @@ impl DeviceMetadata {
         let json: Value = serde_json::from_slice(json).ok()?;
         self.has_only_migrations = json[0][0].as_bool()?;
         self.withdrawals = json[0][1].as_u64()?;
+        self.deleted_ms = json[0][2].as_u64().unwrap_or(0);
+        // A deletion without a version has seen nothing.
+        if let Some(numbers) = json[0][3].as_array() {
+            let bytes: Vec<u8> = numbers.iter().map(|number| number.as_u64().unwrap_or(0) as u8).collect();
+            self.deleted_version = Version::read(&mut Reader::new(&bytes)).ok()?;
+        }
         self.refused =
             RefusedEdits::of(json[1].as_array()?.iter().map(RejectedEdit::from_json).collect::<Option<_>>()?);
         self.discarded = json.get(2).cloned().map(Arc::new);
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletion_that_was_stored_without_a_version_has_seen_nothing() {
+        let stored = [&[2, 0][..], &EXTENSION, b"[[false,0,7],[]]"].concat();
+        let metadata = DeviceMetadata::from_bytes(&stored).unwrap();
+        assert!(metadata.is_deleting && metadata.deleted_ms == 7 && metadata.deleted_version.is_empty());
     }
 }

@@ -14,7 +14,7 @@ use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::Findings;
 use crate::kernel::runs::collect;
 use crate::kernel::twins::held;
-use crate::sync::history::History;
+use crate::sync::history::{Advance, History};
 use crate::{Delta, State};
 
 type Dots = CausalContext<ActorId>;
@@ -22,17 +22,15 @@ type Dots = CausalContext<ActorId>;
 /// The result of a rebase.
 pub(super) struct Rebased<C: Synced> {
     pub(super) state: State<C>,
-    pub(super) version: Version,
+    pub(super) history: History<ActorId>,
     /// What a repair of the state needs to know.
     pub(super) findings: Findings<ActorId>,
-    /// The new names of the dots that were written again.
-    pub(super) names: Option<Rebase<ActorId>>,
 }
 
 impl<C: Synced> Rebased<C> {
     /// Returns a state in which nothing was written again.
-    pub(super) fn unchanged(state: State<C>, version: Version) -> Self {
-        Self { state, version, findings: Findings::default(), names: None }
+    pub(super) fn unchanged(state: State<C>, history: History<ActorId>) -> Self {
+        Self { state, history, findings: Findings::default() }
     }
 }
 
@@ -47,12 +45,10 @@ pub(super) struct Ours<'o, C: Synced> {
     pub(super) exceptions: Exceptions,
 }
 
-/// The edits that a rebase takes back.
+/// The edits that another holder has taken back.
 #[derive(Default)]
 pub(super) struct Exceptions {
-    /// The dots that are not written again.
-    pub(super) dropped: Dots,
-    /// Those of them that other devices may write too, such as defaults. They must not count as removed.
+    /// The dots that are not written again, and do not count as removed.
     pub(super) forgotten: Dots,
     /// The dots of the other state that stay, even if the device has removed them.
     pub(super) kept: Dots,
@@ -79,6 +75,17 @@ fn first_clashes<C: Synced>(ours: &C, theirs: &C) -> BTreeMap<ActorId, u64> {
             Err(twice) => clashes.push((twice.0.actor, twice.0.counter)),
         }
     }
+}
+
+/// Returns the delta from one state to a later one. Unlike a diff, it names all that it removes.
+fn change_between<C: Synced>(before: &State<C>, after: &State<C>) -> Delta<C> {
+    let gone = before.dots().minus(&after.dots());
+    let mut context = after.context().minus(before.context());
+    context.union(&gone);
+    // The removed values leave their entries behind.
+    let mut store = before.part(&gone);
+    store.group(&gone, &after.part(&context), &context);
+    Delta::new(store, context)
 }
 
 fn delta_of<C: Synced>(change: &Change) -> Delta<C> {
@@ -126,7 +133,8 @@ impl<C: Synced> Ours<'_, C> {
 
     /// Returns the node's state and version with all edits that only the device has, as those of a new actor.
     pub(super) fn onto(&self, theirs: State<C>, version: Version, actor: ActorId) -> Rebased<C> {
-        self.onto_from(&self.forks(&theirs, &version), theirs, version, actor)
+        let forks = self.forks(&theirs, &version);
+        self.onto_from(&forks, theirs, History::new(version, Vec::new()), actor)
     }
 
     /// Returns whether these dots have their anchors in the node's state, and lie in no element that gets a new name.
@@ -146,10 +154,10 @@ impl<C: Synced> Ours<'_, C> {
         &self,
         forks: &BTreeMap<ActorId, u64>,
         mut theirs: State<C>,
-        mut version: Version,
+        mut history: History<ActorId>,
         actor: ActorId,
     ) -> Rebased<C> {
-        let Exceptions { dropped, forgotten, kept } = &self.exceptions;
+        let Exceptions { forgotten, kept } = &self.exceptions;
         let context = &self.state.context().minus(forgotten);
         let mut findings = Findings { is_due: true, ..Findings::default() };
         findings.observe_state(self.state, &theirs);
@@ -161,14 +169,15 @@ impl<C: Synced> Ours<'_, C> {
         if !units.is_empty() && forks.is_empty() && self.fits(&units, &theirs) {
             defaults.union(&units);
         }
-        theirs.take(&Delta::from_parts(self.state.part(&defaults), defaults.clone(), false));
+        let before = theirs.clone();
+        theirs.take(&Delta::from_parts(self.state.part(&defaults), defaults, false));
         // The old dots count as removed, in case an upload of them is still under way.
         let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));
         for (actor, first) in forks {
             news.union(&dots_from(context, actor, *first));
             removed = removed.minus(&dots_from(context, actor, 1));
         }
-        let mut rebase = Rebase::new(actor, &news.minus(dropped), context.minus(&news));
+        let mut rebase = Rebase::new(actor, &news, context.minus(&news));
         rebase.kept.get_mut().union(kept);
         let mut note_totals = |earlier: &C| {
             earlier.each_counter(&mut |counter| {
@@ -187,12 +196,13 @@ impl<C: Synced> Ours<'_, C> {
         removed.union(&gone);
         theirs.take(&Delta::from_parts(self.state.part(&gone), removed, false));
         theirs.take(&added);
-        version.join(&self.history.version.only(|actor| !forks.contains_key(actor)));
-        if !added.is_empty() || !gone.is_empty() || !defaults.is_empty() {
-            let change = History::new(version.clone(), Vec::new()).next(&actor, 0, added.to_bytes());
-            version.raise(&actor, change.head());
+        history.record(Advance::Jump(self.history.version.only(|actor| !forks.contains_key(actor))));
+        let whole = change_between(&before, &theirs);
+        if !whole.is_empty() {
+            let at_ms = self.unsent.first().map_or(0, |change| change.at_ms());
+            history.record(Advance::Change(history.next(&actor, at_ms, whole.to_bytes())));
         }
         findings.rename(&rebase.renaming());
-        Rebased { state: theirs, version, findings, names: Some(rebase) }
+        Rebased { state: theirs, history, findings }
     }
 }

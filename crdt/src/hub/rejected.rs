@@ -4,7 +4,7 @@ use causal::ActorId;
 use serde_json::{Value, json};
 
 use crate::PathSegment;
-pub use crate::types::json::withdrawal::RejectedChange;
+pub use crate::types::json::replay::RejectedChange;
 
 /// Edits that a device has made, and that will never sync. The device keeps them until the app dismisses them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl RejectedEdit {
     pub fn to_json(&self) -> Value {
         let change = |change: &RejectedChange| {
             let mut object = json!({"path": path_to_json(&change.path)});
-            for (name, value) in [("old", &change.old), ("new", &change.new)] {
+            for (name, value) in [("old", &change.old), ("new", &change.new), ("record", &change.record)] {
                 if let Some(value) = value {
                     object[name] = value.clone();
                 }
@@ -76,7 +76,8 @@ impl RejectedEdit {
         };
         let change = |it: &Value| {
             let path = it["path"].as_array()?.iter().map(segment).collect::<Option<_>>()?;
-            Some(RejectedChange { path, old: it.get("old").cloned(), new: it.get("new").cloned() })
+            let [old, new, record] = ["old", "new", "record"].map(|name| it.get(name).cloned());
+            Some(RejectedChange { path, old, new, record })
         };
         Some(Self {
             id: json["id"].as_str()?.to_owned(),

@@ -1,9 +1,11 @@
 //! [`Review`], the changes of an upload as a backend checks them.
 
+mod typed;
+
 use std::collections::BTreeSet;
 
-use causal::ActorId;
-use serde_json::{Map, Value, json};
+use causal::{ActorId, CausalContext};
+use serde_json::{Map, Value};
 
 use crate::hub::content::Synced;
 use crate::hub::message::{Down, Refusal};
@@ -13,7 +15,7 @@ use crate::hub::rejected::path_to_json;
 use crate::kernel::repair::Address;
 use crate::kernel::store::Purpose;
 use crate::types::json::writes::{BeforeMerge, TooManyWrites, Write};
-use crate::{Delta, PathSegment, State};
+use crate::{Delta, State};
 
 /// The limit on the estimated size of the paths of all changes.
 const MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -26,9 +28,11 @@ pub struct Review {
     /// `None` once the writes have exceeded their limit.
     room_bytes: Option<usize>,
     pub(super) is_refill: bool,
+    /// The dots of all that was written.
+    pub(super) written: CausalContext<ActorId>,
 }
 
-/// The part of an upload that a backend refuses.
+/// The part of an edit for which a backend refuses it. A device of 0.6.0 takes back only that part, and later ones the whole edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target<'t> {
@@ -40,7 +44,7 @@ pub enum Target<'t> {
 
 impl Review {
     pub(super) fn new() -> Self {
-        Self { writes: Vec::new(), room_bytes: Some(MAX_BYTES), is_refill: false }
+        Self { writes: Vec::new(), room_bytes: Some(MAX_BYTES), is_refill: false, written: CausalContext::new() }
     }
 
     /// Returns the review of the deletion of a document with this value.
@@ -51,6 +55,7 @@ impl Review {
 
     /// Reads what a delta is about to replace, if the document is JSON.
     pub(super) fn begin<C: Synced>(&mut self, state: &State<C>, delta: &Delta<C>) -> Option<BeforeMerge> {
+        self.written.union(&delta.touched().dots().minus(state.context()));
         let json = C::as_json(state)?;
         let effect = state.effect(delta, Purpose::AllDots);
         let before = BeforeMerge::read(json, [effect[0].as_json()?, effect[1].as_json()?], self.room_bytes.as_mut()?);
@@ -63,42 +68,6 @@ impl Review {
         match before.compare(json, room_bytes) {
             Ok(writes) => self.writes.extend(with_moves(writes)),
             Err(TooManyWrites) => self.room_bytes = None,
-        }
-    }
-
-    /// Adds the differences between two values of a typed document, which has no addresses.
-    pub(super) fn add_differences(
-        &mut self,
-        path: &mut Vec<PathSegment>,
-        old: Option<&Value>,
-        new: Option<&Value>,
-        is_hidden: bool,
-    ) {
-        if old == new || self.room_bytes.is_none() {
-            return;
-        }
-        let without_contents = |value: &Value| match value {
-            Value::Object(_) => json!({}),
-            Value::Array(_) => json!([]),
-            other => other.clone(),
-        };
-        let write =
-            Write { old: old.map(without_contents), new: new.map(without_contents), is_hidden, ..Write::default() };
-        if write.old != write.new {
-            let bytes: usize = path.iter().map(|segment| size_of::<PathSegment>() + segment.to_string().len()).sum();
-            self.room_bytes = self.room_bytes.and_then(|room| room.checked_sub(bytes));
-            self.writes.push(Write { path: path.clone(), ..write });
-        }
-        let sides = || old.into_iter().chain(new);
-        for name in sides().filter_map(Value::as_object).flat_map(Map::keys).collect::<BTreeSet<_>>() {
-            path.push(PathSegment::Name(name.clone()));
-            self.add_differences(path, old.and_then(|it| it.get(name)), new.and_then(|it| it.get(name)), is_hidden);
-            path.pop();
-        }
-        for index in 0..sides().filter_map(Value::as_array).map(Vec::len).max().unwrap_or(0) {
-            path.push(PathSegment::Index(index));
-            self.add_differences(path, old.and_then(|it| it.get(index)), new.and_then(|it| it.get(index)), is_hidden);
-            path.pop();
         }
     }
 
@@ -147,7 +116,7 @@ impl Review {
         self.writes.iter().map(change).collect()
     }
 
-    /// Returns the answer that refuses parts of the upload, or all of it if there is no target. Store none of it, and
+    /// Returns the answer that refuses the edit. Store none of its upload, and
     /// [load](super::Hub::load) the stored parts again.
     ///
     /// The edits of others are not the device's to take back, so it waits with a [refill](Self::is_refill) until that is accepted.

@@ -43,7 +43,7 @@ impl Opening {
             return Err(ProblemKind::TooLarge.because("a message that opens a document is limited to 1 MiB"));
         }
         let Up::Open(key, lives, sent, is_typed) = Up::from_bytes(message)? else { return Ok(Some(Self::Close)) };
-        let subscription = Subscription { lives, sent, is_typed, ..Subscription::default() };
+        let subscription = Subscription { lives, opened_with: sent.clone(), sent, is_typed, ..Subscription::default() };
         Ok(Some(Self::Open(key.to_vec(), subscription)))
     }
 }
@@ -68,6 +68,8 @@ pub enum Task {
 #[derive(Debug, Default)]
 pub struct Subscription {
     lives: Lives,
+    /// The version in the device's first message. Its deletion has seen only that, because it ignores the changes that follow.
+    opened_with: Version,
     /// The changes that the device has, or that are on their way to it.
     sent: Version,
     /// The version that the device knows the cluster to have. `None` before the first answer, and after a deletion.
@@ -86,6 +88,7 @@ pub struct Subscription {
     /// Whether the device can act on a refusal. Any other gets the problem `forbidden`.
     wants_refusals: bool,
     is_typed: bool,
+    is_read_only: bool,
 }
 
 impl Subscription {
@@ -95,9 +98,16 @@ impl Subscription {
         self.is_typed
     }
 
+    /// Tells it that the device may not write the document. It is then never sent a removed value, whatever edits it claims to have.
+    pub fn set_read_only(&mut self) {
+        self.is_read_only = true;
+    }
+
     /// Returns a request without a body.
     fn request<'r>(&self) -> Request<'r> {
-        Request { lives: self.lives.clone(), is_typed: self.is_typed, ..Request::default() }
+        let Self { is_typed, is_read_only, .. } = *self;
+        // The coordinator keeps no state of a subscription, so each request names the proved actors.
+        Request { lives: self.lives.clone(), actors: self.actors.clone(), is_typed, is_read_only, ..Request::default() }
     }
 
     /// Takes a message that is no [`Opening`].
@@ -111,9 +121,12 @@ impl Subscription {
                 self.add_actor(&secret)?;
                 Ok(Task::None)
             }
-            Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) | Up::Delete => {
-                // The coordinator keeps no state of a subscription, so each push names the proved actors.
-                let push = Request { actors: self.actors.clone(), body: message, ..self.request() };
+            Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) => {
+                let push = Request { body: message, ..self.request() };
+                Ok(Task::Push(push.to_bytes()))
+            }
+            Up::Delete => {
+                let push = Request { body: message, version: self.opened_with.clone(), ..self.request() };
                 Ok(Task::Push(push.to_bytes()))
             }
             Up::Digest(digest) => {
@@ -165,6 +178,7 @@ impl Subscription {
             digest,
             is_typed: self.is_typed,
             wants_refusals: self.wants_refusals,
+            is_read_only: self.is_read_only,
             ..Self::default()
         };
     }
@@ -177,7 +191,8 @@ impl Subscription {
         if !digest.is_empty() {
             self.has_asked_digest = false;
         }
-        Request { version, wants_digest: self.owes_digest, body: &digest, ..self.request() }.to_bytes()
+        let is_first = self.told.is_none();
+        Request { version, wants_digest: self.owes_digest, body: &digest, is_first, ..self.request() }.to_bytes()
     }
 
     /// Returns the push that records that a device syncs the document, if the last pull has asked for one. Ignore its answer.

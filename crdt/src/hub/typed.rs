@@ -15,12 +15,16 @@ use crate::bytes::{name_hash, type_hash};
 use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::adoption::plain_state;
+use crate::hub::rejected::RejectedChange;
+use crate::hub::withdrawal::Replayable;
 use crate::kernel::rebase::Rebase;
+use crate::kernel::replay::{Dependent, Replay, Sides};
 use crate::kernel::undo::Renames;
 use crate::types::unknown::schema;
 use crate::types::unknown::view::{Siblings, view};
 use crate::{
-    AwSet, Counter, DotStore, Edit, Error, OpenError, State, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store,
+    AwSet, Counter, Delta, DotStore, Edit, Error, OpenError, PathSegment, State, StoreBytes, StoreReader, StoreWriter,
+    Unknown, dot_store,
 };
 
 const VALUE: &str = "value";
@@ -180,6 +184,12 @@ impl<S: StoreBytes<Actor = ActorId>> Typed<S> {
 impl<S: StoreBytes<Actor = ActorId>> Synced for Typed<S> {
     const IS_TYPED: bool = true;
 
+    type AtNode = Untyped;
+
+    fn at_node(&self) -> Untyped {
+        self.untyped(false)
+    }
+
     fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
         self.untyped(false).has_anchors_of(&delta.untyped(true), seen)
     }
@@ -220,6 +230,18 @@ impl Untyped {
         self.view_with(None)
     }
 
+    /// Returns the view in which these writes have won against their rivals, if they have any. O(n).
+    #[cfg(any(unix, windows))]
+    pub(super) fn view_in_favour_of(&self, written: &CausalContext<ActorId>) -> Option<(Value, Vec<Siblings>)> {
+        let rivals = self.fields.rivals_of(written);
+        if rivals.is_empty() {
+            return None;
+        }
+        let mut favoured = self.clone();
+        favoured.join(&CausalContext::new(), &Self::default(), &rivals);
+        Some(favoured.view())
+    }
+
     /// Like [`Self::view`]. The structs among an app's own names take the place of the document's.
     fn view_with(&self, own: Option<Vec<String>>) -> (Value, Vec<Siblings>) {
         let types: Vec<([u8; 3], Types)> = self.fields.fields_as(TYPES).collect();
@@ -256,6 +278,12 @@ impl Content for Untyped {
 impl Synced for Untyped {
     const IS_TYPED: bool = true;
 
+    type AtNode = Self;
+
+    fn at_node(&self) -> Self {
+        self.clone()
+    }
+
     fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
         self.fields.has_anchors_of(&delta.fields, seen)
     }
@@ -272,5 +300,68 @@ impl Synced for Untyped {
     fn has_type_of(&self, delta: &Self) -> bool {
         let known: Vec<[u8; 3]> = self.fields.kinds().collect();
         known.is_empty() || delta.fields.kinds().all(|kind| known.contains(&kind))
+    }
+
+    #[cfg(any(unix, windows))]
+    fn withheld_dots(&self) -> CausalContext<ActorId> {
+        self.fields.withheld_dots()
+    }
+
+    #[cfg(any(unix, windows))]
+    fn concerns_withheld(&self, delta: &crate::Delta<Self>) -> bool {
+        let removes = !crate::kernel::twins::held(delta.touched()).covers(delta.context());
+        self.fields.concerns_withheld(&delta.touched().fields, removes)
+    }
+
+    #[cfg(any(unix, windows))]
+    fn has_tree_removals(&self) -> bool {
+        self.fields.has_removals()
+    }
+}
+
+impl Replayable for Untyped {
+    type Move = ();
+    type Place = Vec<Vec<u8>>;
+
+    fn replayed(sides: Sides<'_, Self>, replay: &mut Replay<'_>) -> Result<Self, Dependent> {
+        Unknown::replayed(sides.map(|it| &it.fields), replay).map(|fields| Self { fields })
+    }
+
+    /// Later edits do not write the names of their types again.
+    fn lasting_dots(&self) -> CausalContext<ActorId> {
+        self.fields.dots_of(TYPES)
+    }
+
+    fn describe([with, without]: [&Self; 2], [added, _]: [&Self; 2]) -> Vec<RejectedChange> {
+        let [new, old] = [with, without].map(Self::to_json);
+        let mut changes = Vec::new();
+        add_differences(&mut Vec::new(), [Some(&old), Some(&new)], &mut changes);
+        // A write that has lost changes no value.
+        if changes.is_empty() && !added.fields.dots_of(VALUE).intersection(&with.dots()).is_empty() {
+            changes.push(RejectedChange { old: Some(old), new: Some(new), ..RejectedChange::default() });
+        }
+        changes
+    }
+
+    fn shown(&self) -> Value {
+        let (value, siblings) = self.view();
+        [value, siblings.len().into()].into()
+    }
+
+    fn place_of_typing(delta: &Delta<Self>) -> Option<Self::Place> {
+        delta.touched().fields.place_of_typing(delta.context())
+    }
+}
+
+/// Adds the members that differ between an old and a new value.
+fn add_differences(path: &mut Vec<PathSegment>, [old, new]: [Option<&Value>; 2], changes: &mut Vec<RejectedChange>) {
+    if let (Some(Value::Object(old)), Some(Value::Object(new))) = (old, new) {
+        for name in old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))) {
+            path.push(PathSegment::Name(name.clone()));
+            add_differences(path, [old.get(name), new.get(name)], changes);
+            path.pop();
+        }
+    } else if old != new {
+        changes.push(RejectedChange { path: path.clone(), old: old.cloned(), new: new.cloned(), record: None });
     }
 }

@@ -165,6 +165,19 @@ impl<A: Actor> Journal<A> {
         }
     }
 
+    /// Returns whether it has each removed element and record whose contents another journal has.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn has_removals_of(&self, other: &Self) -> bool {
+        for (ours, theirs) in [(&self.removed, &other.removed), (&self.records, &other.records)] {
+            for (address, removed) in theirs {
+                if removed.is_whole && !ours.get(address).is_some_and(|own| own.is_whole) {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
     /// Forgets the moves of a draft, which began at this number.
     pub(crate) fn rewind(&mut self, next: u64) {
         self.moves.truncate(self.moves.partition_point(|it| it.number < next));

@@ -17,6 +17,8 @@ mod order;
 #[cfg(feature = "hub")]
 mod rebase;
 mod records;
+#[cfg(feature = "hub")]
+mod replay;
 mod snapshot;
 mod span;
 mod undo;

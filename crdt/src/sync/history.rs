@@ -11,7 +11,7 @@ use crate::kernel::replica::MAX_AHEAD_MS;
 use crate::{Delta, Patch, StoreBytes, SyncError};
 
 /// The size of the changes that are kept: those of about 2,500 keystrokes.
-const KEPT_BYTES: usize = 256 * 1024;
+pub(crate) const KEPT_BYTES: usize = 256 * 1024;
 /// The memory of a change besides its delta.
 const CHANGE_BYTES: usize = 64;
 
@@ -121,6 +121,20 @@ impl<A: ActorBytes> Version<A> {
     }
 }
 
+/// The way in which a replica has made a delta. An edit is made on the defaults that show, and the others on the stored state alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Edit,
+    /// An undo or a redo.
+    Undo,
+    Repair,
+}
+
+/// The flags of a change in a series. Its [`Source`] is in the bits above them.
+const CONTINUES: u8 = 1;
+const IS_RUN: u8 = 2;
+const FLAG_BITS: u8 = 2;
+
 /// An encoded delta, and its place among its actor's changes.
 #[derive(Clone, Debug)]
 pub struct Change<A> {
@@ -130,15 +144,42 @@ pub struct Change<A> {
     /// The time since that head.
     later_ms: u64,
     pub(crate) delta: Vec<u8>,
+    /// Only a device records it, and only of its own changes.
+    pub(crate) source: Source,
+    /// If it is a *run*, the sum of several changes of a device: the head after the last of them.
+    pub(crate) end_of_run: Option<Head>,
+    /// Whether it repeats a concurrent removal by key. Only a node notes that, and only in memory.
+    #[cfg_attr(not(all(feature = "hub", any(unix, windows))), expect(dead_code, reason = "only a node reads it"))]
+    pub(crate) names_removed_keys: bool,
 }
 
 impl<A> Change<A> {
     pub(crate) fn head(&self) -> Head {
-        Head {
+        self.end_of_run.unwrap_or_else(|| Head {
             count: self.after.count + 1,
             hash: xxh3_64_with_seed(&self.delta, self.after.hash),
-            at_ms: self.after.at_ms.saturating_add(self.later_ms),
-        }
+            at_ms: self.at_ms(),
+        })
+    }
+
+    /// Returns its time. That of a run is the time of its first change.
+    pub(crate) fn at_ms(&self) -> u64 {
+        self.after.at_ms.saturating_add(self.later_ms)
+    }
+
+    /// Returns the count of its head.
+    pub(crate) fn count(&self) -> u64 {
+        self.end_of_run.map_or(self.after.count + 1, |head| head.count)
+    }
+
+    /// Returns the memory that it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        CHANGE_BYTES + self.delta.len()
+    }
+
+    /// Returns whether [`Self::write`] keeps all of it.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.source == Source::Edit && self.end_of_run.is_none()
     }
 }
 
@@ -156,30 +197,53 @@ impl<A: ActorBytes> Change<A> {
             after: Head::read(from)?,
             later_ms: from.varint()?,
             delta: from.counted()?.to_vec(),
+            source: Source::Edit,
+            end_of_run: None,
+            names_removed_keys: false,
         })
     }
 
-    /// Like [`Self::write`], but leaves out the actor and the head if it continues the change before it.
+    /// Writes a change of a series, with its source and the end of its run. It leaves out the actor and the head if it continues the
+    /// change before it.
     pub(crate) fn write_after(&self, before: Option<&Self>, out: &mut Vec<u8>) {
         let continues = before.is_some_and(|before| before.actor == self.actor && before.head() == self.after);
-        out.push(continues.into());
+        let flags = u8::from(continues) * CONTINUES + u8::from(self.end_of_run.is_some()) * IS_RUN;
+        out.push((self.source as u8) << FLAG_BITS | flags);
         if continues {
             put_varint(self.later_ms, out);
             put_counted(&self.delta, out);
         } else {
             self.write(out);
         }
+        if let Some(head) = self.end_of_run {
+            head.write(out);
+        }
     }
 
     pub(crate) fn read_after(before: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match (from.array()?, before) {
-            ([0], _) => Self::read(from),
-            ([1], Some(before)) => {
-                let (later_ms, delta) = (from.varint()?, from.counted()?.to_vec());
-                Ok(Self { actor: before.actor.clone(), after: before.head(), later_ms, delta })
+        let [flags] = from.array()?;
+        let source = [Source::Edit, Source::Undo, Source::Repair].get(usize::from(flags >> FLAG_BITS)).copied();
+        let source = source.ok_or(from.refuse(Reason::NotCanonical))?;
+        let mut change = if flags & CONTINUES == 0 {
+            Self { source, ..Self::read(from)? }
+        } else {
+            let before = before.ok_or(from.refuse(Reason::NotCanonical))?;
+            let later_ms = from.varint()?;
+            let delta = from.counted()?.to_vec();
+            Self {
+                actor: before.actor.clone(),
+                after: before.head(),
+                later_ms,
+                delta,
+                source,
+                end_of_run: None,
+                names_removed_keys: false,
             }
-            _ => Err(from.refuse(Reason::NotCanonical)),
+        };
+        if flags & IS_RUN > 0 {
+            change.end_of_run = Some(Head::read(from)?);
         }
+        if change.count() > change.after.count { Ok(change) } else { Err(from.refuse(Reason::NotCanonical)) }
     }
 }
 
@@ -206,14 +270,23 @@ pub struct History<A> {
     pub(crate) version: Version<A>,
     pub(crate) recent: VecDeque<Change<A>>,
     pub(crate) bytes: usize,
+    /// The size beyond which the oldest changes are dropped.
+    pub(crate) limit_bytes: usize,
     /// The latest time of any change, and its actor.
     latest: Option<(u64, A)>,
 }
 
 impl<A: Actor> History<A> {
     pub(crate) fn new(version: Version<A>, recent: Vec<Change<A>>) -> Self {
-        let (bytes, latest) = (recent.iter().map(|it| CHANGE_BYTES + it.delta.len()).sum(), version.latest());
-        Self { version, recent: recent.into(), bytes, latest }
+        let bytes = recent.iter().map(Change::bytes).sum();
+        let latest = version.latest();
+        Self { version, recent: recent.into(), bytes, limit_bytes: KEPT_BYTES, latest }
+    }
+
+    /// Lets `change` drop changes, or fold them into runs.
+    pub(crate) fn revise(&mut self, change: impl FnOnce(&mut VecDeque<Change<A>>)) {
+        change(&mut self.recent);
+        self.bytes = self.recent.iter().map(Change::bytes).sum();
     }
 
     /// Returns the time for an actor's next change that follows those of all others, unless one is a minute ahead of the wall
@@ -228,15 +301,22 @@ impl<A: Actor> History<A> {
 
     /// Forgets the changes that a version includes. They may hold removed values.
     pub(crate) fn forget(&mut self, known: &Version<A>) {
-        let recent = std::mem::take(&mut self.recent).into_iter();
-        let recent = recent.filter(|change| known.of(&change.actor).count <= change.after.count).collect();
-        *self = Self::new(std::mem::take(&mut self.version), recent);
+        self.revise(|recent| recent.retain(|change| known.of(&change.actor).count < change.count()));
     }
 
     /// Returns an actor's next change.
     pub(crate) fn next(&self, actor: &A, wall_ms: u64, delta: Vec<u8>) -> Change<A> {
         let after = self.version.of(actor);
-        Change { actor: actor.clone(), after, later_ms: wall_ms.saturating_sub(after.at_ms), delta }
+        let later_ms = wall_ms.saturating_sub(after.at_ms);
+        Change {
+            actor: actor.clone(),
+            after,
+            later_ms,
+            delta,
+            source: Source::Edit,
+            end_of_run: None,
+            names_removed_keys: false,
+        }
     }
 
     /// Adds a step, and returns the number of old changes that it has pushed out.
@@ -250,25 +330,33 @@ impl<A: Actor> History<A> {
                 let head = change.head();
                 self.version.raise(&change.actor, head);
                 self.latest = self.latest.take().max(Some((head.at_ms, change.actor.clone())));
-                self.bytes += CHANGE_BYTES + change.delta.len();
+                self.bytes += change.bytes();
                 self.recent.push_back(change);
             }
         }
         let kept = self.recent.len();
-        while let Some(oldest) = self.recent.pop_front_if(|_| self.bytes > KEPT_BYTES) {
-            self.bytes -= CHANGE_BYTES + oldest.delta.len();
+        while let Some(oldest) = self.recent.pop_front_if(|_| self.bytes > self.limit_bytes) {
+            self.bytes -= oldest.bytes();
         }
         kept - self.recent.len()
     }
 
-    /// Returns the changes that a version lacks, in order, or `None` if some are no longer kept. It reads back only as far
-    /// as the oldest of them.
+    /// Returns the changes that a version lacks, in order, or `None` if some are no longer kept. The first run of an actor may begin
+    /// with changes that it has. It reads back only as far as the oldest of them.
     pub(crate) fn missing(&self, theirs: &Version<A>) -> Option<Vec<&Change<A>>> {
         let lacks = |(actor, head): (&A, &Head)| head.count.saturating_sub(theirs.of(actor).count);
-        let count = usize::try_from(self.version.0.iter().map(lacks).fold(0, u64::saturating_add)).ok()?;
-        let lacking = self.recent.iter().rev().filter(|it| theirs.of(&it.actor).count <= it.after.count);
-        let mut missing: Vec<&Change<A>> = lacking.take(count).collect();
+        let mut count = self.version.0.iter().map(lacks).fold(0, u64::saturating_add);
+        let mut missing = Vec::new();
+        let mut latest_first = self.recent.iter().rev();
+        while count > 0 {
+            let change = latest_first.next()?;
+            let lacking = change.count().saturating_sub(theirs.of(&change.actor).count.max(change.after.count));
+            if lacking > 0 {
+                missing.push(change);
+                count = count.saturating_sub(lacking);
+            }
+        }
         missing.reverse();
-        (missing.len() == count).then_some(missing)
+        Some(missing)
     }
 }

@@ -6,6 +6,8 @@ use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
 use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
+#[cfg(feature = "hub")]
+use crate::kernel::replay::{Dependent, Sides};
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
@@ -101,6 +103,16 @@ impl<S: DotStore> Boxed<S> {
     pub(crate) fn rebased([ours, theirs]: [&Self; 2], rebased: impl FnOnce(&S, &S) -> S) -> Self {
         let delta = ours.store().map(|ours| rebased(ours, &theirs.or_empty()));
         delta.filter(|delta| !delta.is_bottom()).map(Self::of).unwrap_or_default()
+    }
+
+    /// Returns what `replayed` makes of the contents of an edit's box, if the withdrawn edits have touched that too.
+    #[cfg(feature = "hub")]
+    pub(crate) fn replayed(
+        [edit, withdrawn, now]: Sides<'_, Self>,
+        replayed: impl FnOnce(Sides<'_, S>) -> Result<S, Dependent>,
+    ) -> Result<Self, Dependent> {
+        let Some((inside, withdrawn)) = edit.store().zip(withdrawn.store()) else { return Ok(edit.clone()) };
+        replayed([inside, withdrawn, &now.or_empty()]).map(Self::of)
     }
 
     pub(crate) fn joined(&mut self, join: impl FnOnce(&mut S)) {

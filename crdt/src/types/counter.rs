@@ -5,6 +5,8 @@
 
 #[cfg(feature = "json")]
 mod documents;
+#[cfg(feature = "hub")]
+mod replay;
 mod undo;
 
 use causal::{Actor, ActorBytes, ActorId, Dot, DotFun, Hlc, Run};

@@ -4,6 +4,8 @@ mod align;
 mod assign;
 mod atom;
 mod body;
+#[cfg(all(feature = "hub", any(unix, windows)))]
+mod checked;
 mod conflicts;
 mod copy;
 mod creations;
@@ -21,14 +23,16 @@ mod notes;
 mod observe;
 mod places;
 mod reinsertions;
+#[cfg(feature = "hub")]
+pub(crate) mod relocation;
 mod renames;
+#[cfg(feature = "hub")]
+pub(crate) mod replay;
 mod rewrites;
 mod stages;
 mod store;
 mod text_form;
 mod undo;
-#[cfg(feature = "hub")]
-pub(crate) mod withdrawal;
 mod words;
 #[cfg(all(feature = "hub", any(unix, windows)))]
 pub(crate) mod writes;
@@ -83,6 +87,7 @@ const MIGRATED: Hlc = Hlc(1);
 /// | Method | Effect |
 /// |---|---|
 /// | `set(value)` | sets the value; of a container or text that stays one, writes only the differences |
+/// | `replace_sibling(old, new)` | replaces one value of the place, and keeps those that have arrived beside it |
 /// | `set_text(text)` | replaces the value with a text that replicas can edit together |
 /// | `add(amount)` | adds an `i64` to the number |
 /// | `add_float(amount)` | adds an `f64`; up to 17 decimal places add up exactly |

@@ -10,6 +10,8 @@ mod defaults;
 #[cfg(feature = "json")]
 pub(crate) mod documents;
 mod index;
+#[cfg(feature = "hub")]
+mod replay;
 #[cfg(feature = "json")]
 mod search;
 

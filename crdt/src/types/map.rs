@@ -10,6 +10,8 @@ mod store;
 use std::borrow::Borrow;
 use std::ops::Deref;
 
+#[cfg(feature = "hub")]
+use crate::kernel::replay::{Dependent, Sides};
 use crate::types::map::packed::Packed;
 use crate::{DotMap, DotStore, Edit, Error};
 
@@ -153,6 +155,33 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     pub(crate) fn all_with(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
         let nothing = S::default();
         delta.all().all(|(key, theirs)| holds(self.find(key).as_deref().unwrap_or(&nothing), &theirs))
+    }
+
+    /// Returns the edit with what `replayed` makes of each entry that the withdrawn edits have touched too.
+    pub(crate) fn replayed(
+        [edit, withdrawn, now]: Sides<'_, Self>,
+        mut replayed: impl FnMut(Sides<'_, S>) -> Result<S, Dependent>,
+    ) -> Result<Self, Dependent> {
+        let nothing = S::default();
+        let mut result = edit.clone();
+        for (key, entry) in edit.entries.iter() {
+            if let Some(withdrawn) = withdrawn.find(key) {
+                let now = now.find(key);
+                let entry = replayed([entry, &withdrawn, now.as_deref().unwrap_or(&nothing)])?;
+                // The key of a removal that has nothing left to remove is itself a part of a withdrawn edit.
+                if now.is_none() && entry.is_bottom() {
+                    result.entries.update(key, |_| false);
+                } else {
+                    *result.entries.touch(key.clone()) = entry;
+                }
+            }
+        }
+        Ok(result)
+    }
+
+    /// Returns the entries of a delta.
+    pub(crate) fn touched_mut(&mut self) -> &mut DotMap<K, S> {
+        &mut self.entries
     }
 
     /// Returns the delta that has, under the new name of each key, what `rebased` makes of its entries here and in `theirs`.

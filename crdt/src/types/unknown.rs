@@ -3,10 +3,16 @@
 //! Their [tagged encoding](crate::bytes::tagged) gives their structure, and that is all that merging, removing and
 //! compacting need. They are held as such structures, with keys and payloads as bytes.
 
+#[cfg(all(feature = "hub", any(unix, windows)))]
+mod losers;
 #[cfg(feature = "hub")]
 mod rebase;
 #[cfg(feature = "hub")]
+mod replay;
+#[cfg(feature = "hub")]
 pub(crate) mod schema;
+#[cfg(feature = "hub")]
+mod trees;
 mod undecodable;
 #[cfg(feature = "hub")]
 pub(crate) mod view;
@@ -329,6 +335,13 @@ impl<A: ActorBytes> Any<A> {
     #[cfg(feature = "hub")]
     fn entries(&self) -> impl Iterator<Item = (&Vec<u8>, &Self)> {
         self.map.store().into_iter().flat_map(DotMap::iter)
+    }
+
+    /// Iterates over the stores directly inside.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    fn inner_stores(&self) -> impl Iterator<Item = &Self> {
+        let entries = self.entries().map(|(_, any)| any);
+        entries.chain(self.inner.store()).chain(self.fields.iter().map(|(_, any)| any))
     }
 
     /// Reads parts that hold no other stores. It is apart from the recursion, whose stack frames it would enlarge.

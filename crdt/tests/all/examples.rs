@@ -1,14 +1,12 @@
 //! The examples print what the README says they print.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
-use std::path::Path;
 use std::process::Command;
 
 fn output(example: &str) -> String {
     let tests = std::env::current_exe().unwrap();
-    let binary = tests.parent().and_then(Path::parent).unwrap().join("examples").join(example);
-    assert!(binary.exists(), "first: cargo build -p crdt --examples");
-    let run = Command::new(binary).output().unwrap();
+    let binary = tests.ancestors().map(|directory| directory.join("examples").join(example)).find(|it| it.exists());
+    let run = Command::new(binary.expect("first: cargo build -p crdt --examples")).output().unwrap();
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
     String::from_utf8(run.stdout).unwrap()
 }

@@ -3,8 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
 mod checked;
+mod deletion;
 mod holders;
 mod initial;
+mod removed;
+mod split;
 mod tree;
 mod typed;
 
@@ -25,7 +28,13 @@ pub(crate) struct Node {
     /// Whether the token of the connected device may only read.
     is_read_only: bool,
     check: Option<Check>,
+    /// What the function writes after it has accepted an edit, given the document.
+    rewrite: Option<Rewrite>,
 }
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+type Rewrite = fn(&serde_json::Value, &mut Edit<'_, Json>) -> Result<(), crdt::Error<ActorId>>;
 
 /// A bucket's function. It returns the answer that refuses an upload.
 type Check = fn(&Review) -> Option<Vec<u8>>;
@@ -46,7 +55,12 @@ impl Node {
     fn receive(&mut self, subscription: &mut Subscription, message: &[u8]) -> Vec<Vec<u8>> {
         let mut answers = Vec::new();
         match Opening::of(message) {
-            Ok(Some(Opening::Open(_, opened))) => *subscription = opened,
+            Ok(Some(Opening::Open(_, opened))) => {
+                *subscription = opened;
+                if self.is_read_only {
+                    subscription.set_read_only();
+                }
+            }
             _ => match subscription.receive(message) {
                 Ok(Task::Push(_)) if self.is_read_only => {
                     answers.push(ProblemKind::Forbidden.because("read only").to_message());
@@ -63,24 +77,42 @@ impl Node {
     }
 
     fn push(&mut self, request: &Request<'_>) -> Vec<u8> {
-        let now_ms = 1_800_000_000_000;
+        let stored = self.parts.clone();
         let outcome = match self.check {
-            None => self
-                .hub
-                .push(request)
-                .map(|(part, answer)| (part.and(self.hub.repair(&mut self.author, now_ms).unwrap()), answer)),
-            Some(check) => match self.hub.push_for_review(request, &mut self.author, now_ms) {
-                Ok((part, answer, review)) => match (!review.is_empty()).then(|| check(&review)).flatten() {
-                    Some(refusal) => return (self.load(), refusal).1,
-                    None => Ok((part, answer)),
-                },
-                Err(problem) => Err(problem),
-            },
+            None => self.push_unchecked(request),
+            Some(check) => {
+                request.edits().iter().map(|edit| self.push_checked(&request.of_edit(edit), check)).collect()
+            }
         };
-        match outcome {
-            Ok((part, answer)) => (self.store(part), answer).1,
-            Err(problem) => (self.load(), problem.to_answer()).1,
+        outcome.map(|answers: Vec<Vec<u8>>| answers.concat()).unwrap_or_else(|answer| {
+            self.parts = stored;
+            self.load();
+            answer
+        })
+    }
+
+    fn push_unchecked(&mut self, request: &Request<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let (part, answer) = self.hub.push(request).map_err(|problem| problem.to_answer())?;
+        let repair = self.hub.repair(&mut self.author, NOW_MS).unwrap();
+        self.store(part.and(repair));
+        Ok(vec![answer])
+    }
+
+    fn push_checked(&mut self, request: &Request<'_>, check: Check) -> Result<Vec<u8>, Vec<u8>> {
+        let reviewed = self.hub.push_for_review(request, &mut self.author, NOW_MS);
+        let (part, answer, review) = reviewed.map_err(|problem| problem.to_answer())?;
+        self.store(part);
+        if let Some(refusal) = (!review.is_empty()).then(|| check(&review)).flatten() {
+            return Err(refusal);
         }
+        if let Some((rewrite, checked)) = self.rewrite.zip(self.hub.checked()) {
+            let shown = self.hub.json().to_value();
+            let change = |root: &mut Edit<'_, Json>| rewrite(&shown, root).and_then(|()| checked.complete(root));
+            let part = self.hub.edit(&mut self.author, NOW_MS + 1_000, change).unwrap();
+            self.store(part);
+        }
+        self.hub.end_check();
+        Ok(answer)
     }
 
     fn pull(&self, subscription: &mut Subscription) -> Vec<Vec<u8>> {
@@ -204,7 +236,9 @@ fn a_patch_is_refused_by_a_node_that_is_behind_the_digest() {
     let (mut node, mut writer) = (Node::default(), device(1));
     writer.edit(|doc| doc.key("first").set(1)).unwrap();
     let mut subscription = node.sync(&mut writer).0;
-    writer.edit(|doc| doc.key("large").set("x".repeat(300_000))).unwrap();
+    // The history does not keep an edit of this size.
+    writer.edit(|doc| doc.key("large").set("x".repeat(5_000_000))).unwrap();
+    writer.edit(|doc| doc.remove("large")).unwrap();
     for message in writer.poll() {
         node.receive(&mut subscription, &message).iter().for_each(|it| writer.receive(it));
     }
@@ -304,8 +338,9 @@ fn random_edits_of_honest_devices_are_never_refused() {
                 10..18 => _ = node.sync(device),
                 // It pushes the earlier changes out of the histories.
                 18 if seed % 4 == 0 => {
-                    device.edit(|doc| doc.key("large").set("x".repeat(300_000))).unwrap();
-                    device.edit(|doc| doc.remove("large")).unwrap();
+                    let bytes = if seed % 16 == 0 { 4_200_000 } else { 300_000 };
+                    device.edit(|doc| doc.key("large").set("x".repeat(bytes))).unwrap();
+                    device.without_undo().edit(|doc| doc.remove("large")).unwrap();
                 }
                 19 => {
                     node = Node { parts: vec![node.hub.snapshot()], ..Node::default() };

@@ -300,7 +300,7 @@ impl Records for Counting {
             self.visited.set(self.visited.get() + 1);
             visit(key, record)
         };
-        Records::scan(&self.records, prefix, &mut visit).map_err(|why| why.to_string())
+        Records::scan(&self.records, prefix, &mut visit).map_err(|never| match never {})
     }
 
     fn write(&mut self, batch: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> Result<(), String> {
@@ -309,7 +309,7 @@ impl Records for Counting {
         }
         self.written += batch.len();
         self.bytes += batch.iter().map(|(key, record)| key.len() + record.as_ref().map_or(0, Vec::len)).sum::<usize>();
-        Records::write(&mut self.records, batch).map_err(|why| why.to_string())
+        Records::write(&mut self.records, batch).map_err(|never| match never {})
     }
 }
 

@@ -1,12 +1,13 @@
 /** A board that a team edits together, also offline. Start `dotted demo`, and then `npm run example`. */
 
 import { Client, type Saved, inIndexedDb } from "dotted-client";
-import { ClientProvider, useClient, useCollection, useItems, useRejected, useSaved } from "dotted-client/react";
-import { type FormEvent, type ReactElement, StrictMode, useEffect, useState } from "react";
+import { ClientProvider, useClient, useCollection, useConnection, useItems, useSaved, useStatus } from "dotted-client/react";
+import { type FormEvent, type MouseEvent, type ReactElement, StrictMode, useEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
 
 import { type Board, PREFIX, newBoard } from "./board.js";
 import { BoardView } from "./columns.js";
+import { Rejections } from "./rejections.js";
 
 /** The HTTP port of the first node, from `serve.js`. */
 declare const FIRST_PORT: number;
@@ -53,7 +54,10 @@ function SignIn({ onAccount }: { onAccount: (account: Account) => void }): React
 function Header({ account, onSignOut }: { account: Account; onSignOut: () => void }): ReactElement {
   const client = useClient();
   const saved = useSaved(client) ?? "saving";
+  const { error } = useConnection(client);
   const [isOnline, setOnline] = useState(true);
+  // Without a node the boards may be out of date, although nothing waits to be saved.
+  const isCutOff = error !== undefined && saved === "cluster";
   useEffect(() => client?.setOnline(isOnline), [client, isOnline]);
   // Every tab learns of it, whichever has signed out.
   useEffect(() => client?.on("erased", onSignOut), [client, onSignOut]);
@@ -61,8 +65,8 @@ function Header({ account, onSignOut }: { account: Account; onSignOut: () => voi
   return (
     <header>
       <h1>Boards</h1>
-      <span role="status" className={saved}>
-        {SAVED[saved]}
+      <span role="status" className={isCutOff ? "device" : saved}>
+        {isCutOff ? "No connection" : SAVED[saved]}
       </span>
       <label>
         <input type="checkbox" role="switch" checked={isOnline} onChange={({ target }) => setOnline(target.checked)} /> Online
@@ -75,57 +79,71 @@ function Header({ account, onSignOut }: { account: Account; onSignOut: () => voi
   );
 }
 
-/** The edits that will never sync: the backend has refused them, or their board was deleted first. */
-function Rejections(): ReactElement[] {
-  const client = useClient();
-  return useRejected(client).map((edit) => (
-    <div key={`${edit.key} ${edit.id}`} role="alert" className="rejected">
-      <span>
-        <b>Not saved.</b> {edit.reason}
-      </span>
-      <button onClick={() => void client?.dismissRejected(edit)}>Dismiss</button>
-      <details>
-        <summary>Your change</summary>
-        <pre>{JSON.stringify(edit.changes, undefined, 1)}</pre>
-      </details>
-    </div>
-  ));
+/** Keeps the key of the open board in the address, so that it outlasts a reload and can be shared. */
+function useOpenBoard(): [string | undefined, (key: string | undefined) => void] {
+  const read = (): string | undefined => (location.hash ? PREFIX + location.hash.slice(1) : undefined);
+  const [key, setKey] = useState(read);
+  useEffect(() => history.replaceState(null, "", key ? `#${key.slice(PREFIX.length)}` : location.pathname), [key]);
+  useEffect(() => {
+    const follow = (): void => setKey(read());
+    addEventListener("hashchange", follow);
+    return () => removeEventListener("hashchange", follow);
+  }, []);
+  return [key, setKey];
 }
 
 function Boards({ user }: { user: string }): ReactElement {
   const { collection } = useCollection<Board>(PREFIX);
-  const titles = useItems(collection).map(([key, board]) => ({ key, title: board.title || "Untitled" }));
+  const boards = useItems(collection);
+  const { state } = useStatus(collection);
+  const titles = boards.map(([key, board]) => ({ key, title: board.title || "Untitled" }));
   titles.sort((one, other) => one.title.localeCompare(other.title));
-  const [chosen, choose] = useState<string>();
+  const [chosen, choose] = useOpenBoard();
   const current = titles.some(({ key }) => key === chosen) ? chosen : undefined;
   const first = titles[0]?.key;
-  useEffect(() => choose((chosen) => chosen ?? first), [first]);
+  useEffect(() => void (chosen === undefined && choose(first)), [chosen, choose, first]);
+  // The second click of a double click makes no board.
+  const create = ({ detail }: MouseEvent): void => void (detail <= 1 && collection?.create(newBoard).then(choose));
   const remove = (key: string): void => void (confirm("Delete this board for everyone?") && collection?.delete(key).then(() => choose(undefined)));
+  const hint = titles.length > 0 || state === "synced" ? "Choose a board, or create one." : "Your team's boards will appear once a server answers.";
   return (
-    <div className="boards">
-      <nav>
-        {titles.map(({ key, title }) => (
-          <button key={key} aria-current={key === current} onClick={() => choose(key)}>
-            {title}
+    <>
+      <Rejections boards={new Map(boards)} />
+      <div className="boards">
+        <nav>
+          {titles.map(({ key, title }) => (
+            <button key={key} aria-current={key === current} onClick={() => choose(key)}>
+              {title}
+            </button>
+          ))}
+          <button className="quiet" onClick={create}>
+            + New board
           </button>
-        ))}
-        <button className="quiet" onClick={() => void collection?.create(newBoard).then(choose)}>
-          + New board
-        </button>
-      </nav>
-      {current ? <BoardView key={current} boardKey={current} user={user} onDelete={() => remove(current)} /> : <p className="empty">Choose a board, or create one.</p>}
-    </div>
+        </nav>
+        {current ? <BoardView key={current} boardKey={current} user={user} onDelete={() => remove(current)} /> : <p className="empty">{hint}</p>}
+      </div>
+    </>
   );
 }
 
+/** Each tab keeps its own account, and a new tab begins with the last one that has signed in. */
+function useAccount(): [Account | null, (account: Account | null) => void] {
+  const [account, setAccount] = useState(() => JSON.parse(sessionStorage.getItem("account") ?? localStorage.getItem("account") ?? "null") as Account | null);
+  useEffect(() => sessionStorage.setItem("account", JSON.stringify(account)), [account]);
+  const change = (next: Account | null): void => {
+    if (next) localStorage.setItem("account", JSON.stringify(next));
+    else if (localStorage.getItem("account") === JSON.stringify(account)) localStorage.removeItem("account");
+    setAccount(next);
+  };
+  return [account, change];
+}
+
 function App(): ReactElement {
-  const [account, setAccount] = useState(() => JSON.parse(localStorage.getItem("account") ?? "null") as Account | null);
-  useEffect(() => localStorage.setItem("account", JSON.stringify(account)), [account]);
+  const [account, setAccount] = useAccount();
   if (!account) return <SignIn onAccount={setAccount} />;
   return (
     <ClientProvider key={account.user} client={() => openClient(account)}>
       <Header account={account} onSignOut={() => setAccount(null)} />
-      <Rejections />
       <Boards user={account.user} />
     </ClientProvider>
   );

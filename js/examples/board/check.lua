@@ -1,17 +1,13 @@
 #!lua name=boards
--- The backend's rules, which a node applies to each upload. It also notes who has changed each card last.
+-- The backend's rules, which a node applies to each edit. It also notes who has changed each card last.
 
 local COLUMNS = {todo = true, doing = true, done = true}
 
-local function refusals(upload)
-  local refused = {}
-  for number, change in ipairs(upload.changes) do
-    if change.path[1] == 'done' and #change.path > 1 then
-      table.insert(refused, number)
-      table.insert(refused, 'Only a manager changes the column Done.')
-    end
+local function changes_done(upload)
+  for _, change in ipairs(upload.changes) do
+    if change.path[1] == 'done' and #change.path > 1 then return true end
   end
-  return refused
+  return false
 end
 
 -- Returns the id of the card that a change is in. The change's own record may be a log inside the card's description.
@@ -37,8 +33,7 @@ redis.register_function('check_board', function(keys, args)
   local upload = cjson.decode(args[1])
   if upload.claims.role ~= 'manager' then
     if upload.deleted then return 'Only a manager deletes a board.' end
-    local refused = refusals(upload)
-    if #refused > 0 then return refused end
+    if changes_done(upload) then return 'Only a manager changes the column Done.' end
   end
   -- The hash tag of the board's key puts this one into its slot.
   local authors = 'authors:' .. keys[1]

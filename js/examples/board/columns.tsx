@@ -1,10 +1,10 @@
 /** One board: its columns, the open card, and its conflicts. */
 
 import type { Conflict, Document, Json } from "dotted-client";
-import { useConflicts, useDocument, usePresence, useRejected, useTextarea, useValue } from "dotted-client/react";
-import { type DragEvent, type FormEvent, type ReactElement, useState } from "react";
+import { useConflicts, useDocument, useInput, usePresence, useValue } from "dotted-client/react";
+import { type DragEvent, type FormEvent, type ReactElement, useEffect, useState } from "react";
 
-import { type Board, COLUMNS, type Card, type Column, addCard, columnOf, columns, moveCard } from "./board.js";
+import { type Board, CARDS, COLUMNS, type Card, type Column, addCard, cardOf, columnOf, columns, moveCard } from "./board.js";
 import { Description } from "./description.js";
 
 const QUESTIONS: Partial<Record<Conflict["kind"], string>> = {
@@ -19,8 +19,7 @@ function labelOf(conflict: Conflict, value: Json, index: number): string {
 }
 
 function subjectOf(conflict: Conflict, board: Board): string {
-  const cards = columns().flatMap((column) => board[column]);
-  const card = conflict.kind === "removed-element" ? (conflict.values[1] as Partial<Card>) : cards.find(({ id }) => id === conflict.record);
+  const card = conflict.kind === "removed-element" ? (conflict.values[1] as Partial<Card>) : cardOf(board, conflict.record);
   return card?.title ?? "The board";
 }
 
@@ -39,28 +38,26 @@ function Conflicts({ board, shown }: { board: Document<Board>; shown: Board }): 
   ));
 }
 
-function CardEditor({ board, column, card, user }: { board: Document<Board>; column: Column; card: Card; user: string }): ReactElement {
+interface EditorProps {
+  board: Document<Board>;
+  column: Column;
+  card: Card;
+  user: string;
+  onClose: () => void;
+}
+
+function CardEditor({ board, column, card, user, onClose }: EditorProps): ReactElement {
   const { id } = card;
-  const [typed, setTyped] = useState<string>();
+  // The binding follows the card to other columns.
+  const [firstColumn] = useState(column);
+  const title = useInput(board, [firstColumn, { id }, "title"], CARDS);
   // Only the backend's function writes this document.
   const author = useValue(useDocument<Record<string, string>>(`authors:${board.key}`), [id]);
-  // Yjs cannot take typing back, so the editor starts anew after a refusal.
-  const refusals = useRejected(board).length;
-  const rename = (): void => {
-    if (typed?.trim()) void board.edit((draft) => draft.set([column, { id }, "title"], typed.trim()));
-    setTyped(undefined);
-  };
-  const move = (to: Column): Promise<void> => board.edit((draft) => moveCard(draft, board.snapshot!, id, to));
+  const move = (to: Column): Promise<void> => board.edit((draft) => moveCard(draft, board.snapshot!, id, to), CARDS);
   return (
-    <aside>
+    <aside onKeyDown={({ key }) => key === "Escape" && onClose()}>
       <div className="row">
-        <input
-          aria-label="Card title"
-          value={typed ?? card.title}
-          onChange={({ target }) => setTyped(target.value)}
-          onBlur={rename}
-          onKeyDown={({ key, currentTarget }) => key === "Enter" && currentTarget.blur()}
-        />
+        <input ref={title} aria-label="Card title" placeholder="Untitled" />
         <select aria-label="Column" value={column} onChange={({ target }) => void move(target.value as Column)}>
           {columns().map((column) => (
             <option key={column} value={column}>
@@ -68,43 +65,65 @@ function CardEditor({ board, column, card, user }: { board: Document<Board>; col
             </option>
           ))}
         </select>
-        <button onClick={() => void board.edit((draft) => draft.remove([column, { id }]))}>Delete card</button>
+        <button onClick={() => void board.edit((draft) => draft.remove([column, { id }]), CARDS)}>Delete card</button>
+        <button onClick={onClose}>Close</button>
       </div>
       {card.notes && <p>{card.notes}</p>}
-      <Description key={refusals} board={board} id={id} user={user} />
+      <Description board={board} id={id} user={user} />
       {author && <small>Last changed by {author}</small>}
     </aside>
   );
 }
 
+/** Lets Ctrl+Z and Ctrl+Shift+Z undo and redo the edits of cards, unless the user is typing. */
+function useUndoKeys(board: Document<Board> | undefined): void {
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent): void => {
+      const key = (event.ctrlKey || event.metaKey) && event.key.toLowerCase();
+      const field = event.target as Partial<HTMLInputElement>;
+      const isTyping = field.isContentEditable || (field.type === "text" && field.value !== "");
+      if ((key !== "z" && key !== "y") || isTyping) return;
+      event.preventDefault();
+      void board?.[key === "z" && !event.shiftKey ? "undo" : "redo"](CARDS);
+    };
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, [board]);
+}
+
 export function BoardView({ boardKey, user, onDelete }: { boardKey: string; user: string; onDelete: () => void }): ReactElement {
   const board = useDocument<Board>(boardKey);
   const value = useValue(board);
-  const title = useTextarea(board, ["title"], { name: user });
+  const title = useInput(board, ["title"], { scope: "title" });
   const others = usePresence(board, { name: user }).map(({ state }) => String((state as { name?: unknown }).name));
   const [openId, open] = useState<string>();
+  useUndoKeys(board);
   if (!board || !value) return <main />;
-  const drop = (column: Column, before?: string) => (event: DragEvent) => {
+  const drop = (column: Column, target?: string) => (event: DragEvent) => {
+    event.preventDefault();
     event.stopPropagation();
-    void board.edit((draft) => moveCard(draft, value, event.dataTransfer.getData("text/plain"), column, before));
+    void board.edit((draft) => moveCard(draft, value, event.dataTransfer.getData("text/plain"), column, target), CARDS);
   };
   const add = (column: Column) => (event: FormEvent<HTMLFormElement>) => {
     const title = String(new FormData(event.currentTarget).get("title")).trim();
     event.preventDefault();
     event.currentTarget.reset();
-    if (title) void board.edit((draft) => addCard(draft, column, title));
+    if (title) void board.edit((draft) => addCard(draft, column, title), CARDS);
   };
   const openColumn = columnOf(value, openId);
-  const openCard = openColumn && value[openColumn].find(({ id }) => id === openId);
+  const openCard = cardOf(value, openId);
   return (
     <main>
       <div className="row">
-        <textarea ref={title} className="title" aria-label="Board title" placeholder="Untitled" rows={1} spellCheck={false} />
+        <input ref={title} className="title" aria-label="Board title" placeholder="Untitled" spellCheck={false} />
         {[...new Set(others)].filter((name) => name !== user).sort().map((name) => (
           <span key={name} className="peer" title={name}>
             {[...name][0]}
           </span>
         ))}
+        <button className="quiet" onClick={() => void board.undo(CARDS)}>
+          Undo
+        </button>
         <button className="quiet" onClick={onDelete}>
           Delete board
         </button>
@@ -115,17 +134,21 @@ export function BoardView({ boardKey, user, onDelete }: { boardKey: string; user
           <section key={column} aria-label={COLUMNS[column]} onDragOver={(event) => event.preventDefault()} onDrop={drop(column)}>
             <h2>{COLUMNS[column]}</h2>
             {value[column].map(({ id, title }) => (
-              <button
+              // Firefox cannot drag a button.
+              <div
                 key={id}
+                role="button"
+                tabIndex={0}
                 className="card"
                 aria-current={id === openId}
                 draggable
                 onClick={() => open(id)}
+                onKeyDown={({ key }) => (key === "Enter" || key === " ") && open(id)}
                 onDragStart={({ dataTransfer }) => dataTransfer.setData("text/plain", id)}
                 onDrop={drop(column, id)}
               >
-                {title}
-              </button>
+                {title || "Untitled"}
+              </div>
             ))}
             <form onSubmit={add(column)}>
               <input name="title" aria-label="Add a card" placeholder="+ Add a card" autoComplete="off" />
@@ -133,7 +156,7 @@ export function BoardView({ boardKey, user, onDelete }: { boardKey: string; user
           </section>
         ))}
       </div>
-      {openCard && <CardEditor key={openCard.id} board={board} column={openColumn} card={openCard} user={user} />}
+      {openCard && openColumn && <CardEditor key={openCard.id} board={board} column={openColumn} card={openCard} user={user} onClose={() => open(undefined)} />}
     </main>
   );
 }

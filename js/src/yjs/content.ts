@@ -8,9 +8,14 @@ import type { Draft } from "../draft.js";
 import type { Json } from "../engine.js";
 import type { AnyPath } from "../paths.js";
 import type { Place } from "../place.js";
-import { type Member, type Stored, compact, covers, decodeMember, deletedBytesOf, isWasteful, namesToFold, newName, parse, toBase64 } from "./updates.js";
+import { type Member, type Stored, compact, covers, decodeMember, deletedBytesOf, holdsDeleted, isWasteful, namesToFold, newName, parse, toBase64 } from "./updates.js";
 
 const RETRY_MS = 1_000;
+/** Deleted contents leave a log only if all of it is written again. Up to this size, that is part of any deletion but a keystroke's. */
+const SMALL_LOG_BYTES = 16 * 1024;
+/** Otherwise it follows a second after a deletion, or so much later that it uploads no more than this many bytes in a millisecond. */
+const ERASE_MS = 1_000;
+const ERASE_BYTES_PER_MS = 10;
 
 export class Content {
   #log: Stored["log"];
@@ -27,6 +32,10 @@ export class Content {
   /** Whether some of those were made here, and must be written as soon as possible. */
   #isWriteDue = false;
   #retry?: ReturnType<typeof setTimeout>;
+  /** Whether this editor has deleted anything. A reader must not write the log again. */
+  #hasDeleted = false;
+  #erasure?: ReturnType<typeof setTimeout>;
+  #isRefused = false;
   #stop?: () => void;
 
   constructor(
@@ -35,6 +44,7 @@ export class Content {
     private readonly doc: Y.Doc,
     private readonly origin: unknown,
     private readonly onError: (error: unknown) => void,
+    private readonly onRefused: () => void,
   ) {
     // What is typed in a record without an id could not be stored after a move.
     if (place.named.some((key) => typeof key === "number")) throw new TypeError("each element on the path of a Y.Doc must be a record with an id");
@@ -54,8 +64,9 @@ export class Content {
     this.#stop = undefined;
     this.doc.off("update", this.#onUpdate);
     this.doc.off("afterTransaction", this.#countDeleted);
+    if (this.#erasure !== undefined) this.#erase();
     this.#writeIfDue();
-    if (this.#isWriteDue) this.onError(new Error("edits of a Y.Doc were not stored, because its record was removed before them"));
+    if (this.#isWriteDue && !this.#isRefused) this.onError(new Error("edits of a Y.Doc were not stored, because its record was removed before them"));
   }
 
   readonly #onUpdate = (update: Uint8Array, origin: unknown): void => {
@@ -66,8 +77,33 @@ export class Content {
   };
 
   readonly #countDeleted = (transaction: Y.Transaction): void => {
-    if (transaction.origin !== this.origin) this.#deletedBytes += deletedBytesOf(transaction);
+    const bytes = transaction.origin === this.origin ? 0 : deletedBytesOf(transaction);
+    if (bytes === 0) return;
+    this.#deletedBytes += bytes > 1 && this.doc.gc && this.#logBytes() <= SMALL_LOG_BYTES ? Infinity : bytes;
+    this.#hasDeleted = true;
+    this.#eraseSoon();
   };
+
+  #logBytes(): number {
+    return [...this.#members.values()].reduce((sum, update) => sum + update.length, 0);
+  }
+
+  #eraseSoon(): void {
+    if (this.#hasDeleted && this.#stop) this.#erasure ??= setTimeout(() => this.#erase(), Math.max(ERASE_MS, this.#logBytes() / ERASE_BYTES_PER_MS));
+  }
+
+  /** Writes the log again if it holds deleted contents, which every later reader would get. */
+  #erase(): void {
+    clearTimeout(this.#erasure);
+    this.#erasure = undefined;
+    const updates = [...this.#members.values()];
+    const canWrite = !this.document.isClosed && this.document.status.state !== "deleted" && this.place.path;
+    // A Y.Doc may be told to keep deleted contents.
+    if (!canWrite || !holdsDeleted(updates) || holdsDeleted([compact(Y.mergeUpdates(updates), this.doc)])) return;
+    this.#deletedBytes = Infinity;
+    this.#isWriteDue = true;
+    this.#writeIfDue();
+  }
 
   /** The log may hold much that was deleted in an earlier run. */
   #shrinkIfTooLarge(): void {
@@ -148,11 +184,17 @@ export class Content {
     }
     // A fold replaces what it removes. Any other removal leaves the Y.Doc ahead, since Yjs cannot take an update back.
     if (removed.length > 0 && !covers(added, removed)) {
+      if (this.document.hasNewRejection) {
+        this.#isRefused = true;
+        return this.onRefused();
+      }
       this.#missing.push(...removed);
       // Members that were written concurrently have survived, and cannot be read without the others.
       this.#isWriteDue ||= this.#members.size > added.length;
     }
     this.#apply(added);
+    // A concurrent fold may have kept what was deleted here.
+    if (added.length > 0 && removed.length > 0) this.#eraseSoon();
   }
 
   #apply(updates: Uint8Array[]): void {
@@ -173,7 +215,7 @@ export class Content {
   #writeIfDue(): void {
     clearTimeout(this.#retry);
     this.#retry = undefined;
-    if (!this.#isWriteDue || !this.place.path) return;
+    if (!this.#isWriteDue || !this.place.path || this.#isRefused) return;
     const update = Y.mergeUpdates(this.#missing.splice(0));
     this.#isWriteDue = false;
     this.document

@@ -121,6 +121,15 @@ export function compact(update: Uint8Array, { gc, gcFilter }: Y.Doc): Uint8Array
   return Y.encodeStateAsUpdate(scratch);
 }
 
+/** Returns whether updates have contents that they also delete. */
+export function holdsDeleted(updates: Uint8Array[]): boolean {
+  const decoded = updates.map((update) => Y.decodeUpdate(update));
+  const deleted = Y.mergeDeleteSets(decoded.map(({ ds }) => ds));
+  const isDeleted = ({ id, length }: Y.Item): boolean =>
+    deleted.clients.get(id.client)?.some(({ clock, len }) => clock < id.clock + length && id.clock < clock + len) ?? false;
+  return decoded.some(({ structs }) => structs.some((it) => it instanceof Y.Item && !(it.content instanceof Y.ContentDeleted) && isDeleted(it)));
+}
+
 interface Range {
   start: number;
   end: number;

@@ -6,8 +6,8 @@ use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crdt::hub::{Content, Device, RejectedEdit, Secret, Status};
-use crdt::{DotStore as _, Loaded, Storage};
+use crdt::hub::{Content, Device, EditClock, RejectedEdit, Secret, Status};
+use crdt::{ActorId, DotStore as _, Loaded, Storage};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -16,6 +16,8 @@ use crate::{Outcome, text};
 
 /// The time of the current request, in milliseconds since 1970.
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
+
+thread_local!(static EDIT_CLOCK: EditClock = EditClock::default());
 
 pub(crate) fn set_time(now_ms: u64) {
     NOW_MS.store(now_ms, Ordering::Relaxed);
@@ -83,6 +85,8 @@ pub(crate) struct Document<C: Contents> {
     contents: C,
     /// The status, the peers and the ids of the rejected edits at the last poll.
     polled: Option<(Status, Value, Value)>,
+    /// The [authorship](Device::authorship) at the last poll.
+    authorship: (ActorId, u64, usize),
 }
 
 fn status(status: &Status) -> Value {
@@ -129,14 +133,18 @@ impl<C: Contents> Document<C> {
         let write = Write::default();
         let mut device = open::<C::Content>(argument, bytes, Rc::clone(&write))?;
         device.defer_edits();
-        Ok(Box::new(Self { device, write, contents: C::default(), polled: None }))
+        EDIT_CLOCK.with(|clock| device.share_clock(clock));
+        let authorship = device.authorship();
+        Ok(Box::new(Self { device, write, contents: C::default(), polled: None, authorship }))
     }
 
     /// Executes the operations that all documents have.
     fn execute_any(&mut self, operation: &str, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
         let device = &mut self.device;
         match operation {
-            "poll" => return self.poll(blobs),
+            "poll" => return self.poll(argument.as_u64(), blobs),
+            "oldestUnsentMs" => return Ok(device.oldest_unsent_ms().into()),
+            "storeAgain" => device.store_again(),
             "follow" => return Ok(device.follow(bytes).into()),
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
             "absorb" => {
@@ -153,6 +161,7 @@ impl<C: Contents> Document<C> {
             "save" => device.save().and_then(|()| device.checkpoint())?,
             "reset" => device.reset()?,
             "delete" => device.delete()?,
+            "undelete" => return Ok(device.undelete()?.into()),
             "presence" => device.set_presence(argument)?,
             "connect" => device.connect(text(argument)?.as_bytes()),
             "disconnect" => blobs.push(device.disconnect()),
@@ -162,17 +171,21 @@ impl<C: Contents> Document<C> {
         Ok(Value::Null)
     }
 
-    /// Returns whether the write replaces the storage, the number of unsent edits, and the status, the peers and the ids of the rejected
-    /// edits if any of those has changed. The first blob is to be written, and the others are then to be sent.
-    fn poll(&mut self, blobs: &mut Vec<Vec<u8>>) -> Outcome {
+    /// Uploads no edit after `limit_ms`. The first blob is to be written, and the others are then to be sent.
+    ///
+    /// Returns whether the write replaces the storage, the number of unsent edits, and whether the messages need the write. The status, the
+    /// peers and the ids of the rejected edits follow if any of those has changed.
+    fn poll(&mut self, limit_ms: Option<u64>, blobs: &mut Vec<Vec<u8>>) -> Outcome {
         self.device.store()?;
+        self.device.hold_edits_after(limit_ms);
         let messages = self.device.poll();
         let (replaces, written) = self.write.take();
         blobs.extend([written].into_iter().chain(messages));
         let peers = self.device.peers();
         let peers = peers.map(|(id, peer)| json!({"id": format!("{id:016x}"), "user": peer.user, "state": peer.state}));
         let now = (self.device.status(), peers.collect::<Value>(), self.device.rejected_ids().collect::<Value>());
-        let mut news = vec![replaces.into(), self.device.unsent().into()];
+        let has_authored = std::mem::replace(&mut self.authorship, self.device.authorship()) != self.authorship;
+        let mut news = vec![replaces.into(), self.device.unsent().into(), has_authored.into()];
         if self.polled.as_ref() != Some(&now) {
             news.extend([status(&now.0), now.1.clone(), now.2.clone()]);
             self.polled = Some(now);

@@ -77,6 +77,7 @@ fn execute(step: &Value, rest: &[PathSegment], it: &mut Edit<'_, Json>) -> Resul
             return execute(step, rest, &mut it.key(name));
         }
         ("set", []) => it.set(first.clone()),
+        ("replaceSibling", []) => it.replace_sibling(first, second.clone()),
         ("setText", []) => it.set_text(text(first)?),
         ("add", []) => {
             require(it, "number")?;

@@ -72,7 +72,7 @@ impl Disk {
 
     pub(crate) fn save(&self, identity: &Identity) -> Outcome {
         let transaction = self.file.begin_write()?;
-        transaction.open_table(IDENTITY)?.insert((), &postcard::to_allocvec(identity)?[..])?;
+        transaction.open_table(IDENTITY)?.insert((), &postcard::to_vec(identity)?[..])?;
         Ok(transaction.commit()?)
     }
 }

@@ -53,7 +53,7 @@ impl Application for Seats {
     fn begin(&self, command: &Command) -> Vec<Ask> {
         match command {
             Command::Book(booking) => {
-                let call = postcard::to_allocvec(booking).expect("strings can be encoded");
+                let call = postcard::to_vec(booking).expect("strings can be encoded");
                 vec![Ask::key(booking.hall.as_bytes(), Operation::Write(Write::Call(call.into())))]
             }
             Command::Holder { hall, seat } => {

@@ -125,7 +125,7 @@ async fn write_frame(open: Option<TcpStream>, address: SocketAddr, frame: &Frame
             stream
         }
     };
-    let bytes = postcard::to_allocvec(frame)?;
+    let bytes = postcard::to_vec(frame)?;
     let len = u32::try_from(bytes.len())?.to_be_bytes();
     stream.write_all(&[&len[..], &bytes].concat()).await?;
     Ok(stream)

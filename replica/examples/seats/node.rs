@@ -265,6 +265,8 @@ impl<A: App> Node<A> {
         // These two cause further events, which must see the batch of this one.
         if needs_incarnation {
             self.reincarnate(next_incarnation(self.identity.actor.incarnation))?;
+            let incarnation = self.identity.actor.incarnation;
+            self.on_cluster(|cluster, now_ms, out| cluster.set_incarnation(incarnation, now_ms, out))?;
         }
         self.on_cluster(|cluster, now_ms, out| cluster.set_filled(&dropped, Presence::Out, now_ms, out))
     }

@@ -30,7 +30,7 @@ const STEP_ASIDE_MS: u64 = 300;
 #[derive(Debug, Default)]
 struct Link {
     incarnation: Option<Incarnation>,
-    /// Empty if the peer has never answered. It may run an earlier release then, and is not judged.
+    /// Empty if the peer has never answered. Its driver may send no pings then, and it is not judged.
     round_trips_ms: VecDeque<u64>,
     /// Pings are repeated until one from this time or later is answered.
     awaited_from_ms: Option<u64>,

@@ -174,7 +174,7 @@ impl AntiEntropy<'_> {
     /// Answers whether this node has fenced an actor, and with the events that it has received of it.
     pub(super) fn on_close(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId, actor: Actor) {
         let Some(copy) = self.local.partitions.get(partition) else { return };
-        if copy.cluster.roster.has_fenced(&actor) {
+        if copy.cluster.roster.has_fenced(&actor) && !copy.may_gain_events_of(&actor) {
             let closed = Action::Send(from, Message::Closed(partition, actor, copy.received_dots().until(&actor)));
             self.local.emit_when_on_disk(turn, partition, closed);
         }

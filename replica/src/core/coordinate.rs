@@ -5,7 +5,7 @@
 //! 1. It waits for its turn in the [`pipeline`] of its connection. `pipeline/start.rs` takes the next two steps.
 //! 2. [`route`] finds its coordinator, and forwards it if that is another node.
 //! 3. [`read`] answers a read once this node has the writes of a quorum. [`mod@write`] applies a write and sends its delta,
-//!    once the other owners have [handed the partition over](handover).
+//!    once the other owners have [handed the partition over](handover). A decision waits for the next of the [`proposals`] instead.
 //! 4. A write or a forwarded request waits as a [`PendingRequest`], under a ticket that the other nodes name in their responses.
 //! 5. [`pending`] counts the responses, and answers once the quorum is reached, impossible or timed out.
 //!
@@ -19,10 +19,12 @@ mod explain;
 mod fast;
 mod handover;
 mod hedge;
+mod localities;
 mod long;
 mod origin;
 mod pending;
 mod pipeline;
+mod proposals;
 mod read;
 mod retry;
 mod route;
@@ -39,9 +41,11 @@ use crate::core::anti_entropy::AntiEntropyState;
 use crate::core::coordinate::fast::Queue;
 use crate::core::coordinate::handover::Handovers;
 use crate::core::coordinate::hedge::Hedges;
+use crate::core::coordinate::localities::Localities;
 use crate::core::coordinate::pipeline::{Pipelines, Unstarted};
+use crate::core::coordinate::proposals::Proposals;
 use crate::core::coordinate::read::{Confirmations, MergedRead, WriteBack};
-use crate::core::coordinate::retry::{Attempts, SentWrites};
+use crate::core::coordinate::retry::{Attempts, Names, Outcomes, SentWrites};
 use crate::core::coordinate::route::OldRoute;
 use crate::core::coordinate::terms::Terms;
 use crate::core::coordinate::unflushed::UnflushedAnswer;
@@ -50,9 +54,8 @@ use crate::core::local::turn_state::TurnState;
 use crate::core::ownership::Ownership;
 use crate::core::replicate::Replication;
 use crate::core::{Durability, RequestId, Reservation};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::{Replicas, View};
-use crate::message::Ticket;
 use crate::operation::{Exposure, Failure, Operation, OwnerReport, Request, Written};
 use crate::quorum::{AckLevel, Locality, Nodes, Part, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
 use crate::record;
@@ -69,6 +72,7 @@ pub(super) use write::CALL_BYTES_PER_RECORD;
 pub(super) struct CoordinatorState {
     /// The requests that have not been executed or forwarded yet.
     pipelines: Pipelines,
+    localities: Localities,
     /// The requests that wait for other nodes.
     pending_requests: BTreeMap<Ticket, PendingRequest>,
     /// Those that do so on the fast path.
@@ -87,19 +91,22 @@ pub(super) struct CoordinatorState {
     recent_result_bytes: usize,
 
     attempts: Attempts,
+    names: Names,
+    outcomes: Outcomes,
     sent_writes: SentWrites,
     /// The routes whose coordinator has changed while requests were in flight.
     old_routes: BTreeMap<Route, OldRoute>,
     handovers: Handovers,
     terms: Terms,
+    proposals: Proposals,
+    /// The end of this process's last pause.
+    resumed_at_ms: Option<u64>,
     /// Whether the node is about to stop, and leaves coordination to the next owner.
     is_leaving: bool,
-    /// Whether all nodes have [`Capabilities::BUSY_NOTICES`](crate::Capabilities::BUSY_NOTICES).
-    waits_for_busy_nodes: bool,
 }
 
 impl CoordinatorState {
-    pub(super) fn load(local: &Local, store: &dyn Store) -> Self {
+    pub(super) fn load(local: &mut Local, store: &dyn Store) -> Self {
         let mut terms = Terms::default();
         for partition in local.share() {
             // An unreadable promise is a lost one, which the other owners make up for.
@@ -107,7 +114,7 @@ impl CoordinatorState {
                 terms.voter.note_term(partition, record::decode(&stored).unwrap_or(0));
             }
         }
-        Self { terms, ..Self::default() }
+        Self { terms, proposals: Proposals::load(local, store), ..Self::default() }
     }
 }
 
@@ -158,9 +165,21 @@ struct PendingRequest {
     placement_digest: u64,
     /// Acknowledgements of a strict write from nodes with another `placement_digest`, each with that digest.
     other_layout_acks: Vec<(NodeId, u64, AckLevel)>,
+    /// Whether it is a decision or has a name, here or forwarded.
+    is_proposed: bool,
+    /// Set for a named write that its coordinator has failed, until its retry.
+    refusal: Option<Refusal>,
+    /// For a retry: the ticket of its first attempt, which is its place in its pipeline.
+    retry_of: Option<Ticket>,
     /// The memory that the request holds.
     #[expect(dead_code, reason = "it reserves memory until dropped")]
     reservation: Option<Reservation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Refusal {
+    Void,
+    MayTakeEffect,
 }
 
 /// The kind of a pending request, with its result so far.
@@ -168,6 +187,10 @@ struct PendingRequest {
 enum Awaited {
     Write(Box<Written>),
     Read(Box<MergedRead>),
+    /// It waits for a proposal, or for that one's outcome.
+    Decision {
+        may_take_effect: bool,
+    },
     Explain {
         nodes: Vec<(NodeId, Part)>,
         reports: BTreeMap<NodeId, OwnerReport>,
@@ -279,6 +302,9 @@ impl Task {
             waiting_acks: Vec::new(),
             placement_digest,
             other_layout_acks: Vec::new(),
+            is_proposed: false,
+            refusal: None,
+            retry_of: None,
             reservation: None,
         }
     }
@@ -323,6 +349,11 @@ impl Coordinator<'_> {
         let Task { origin, partition, .. } = task;
         // The first attempt is recognized by the retry's entries. So the retry skips none, and is dated after it.
         if self.state.attempts.is_retry(origin) {
+            if let Some(written) = self.earlier_result(task) {
+                // The delta has only the cancellation, but each node that shows it has the earlier attempt.
+                let Err(failure) = self.replicate(turn, task, written, Vec::new(), Vec::new()) else { return };
+                return self.fail_or_forward(turn, origin, request, failure);
+            }
             task.exposure = Exposure::Events;
             self.local.advance_past_owner_clocks(turn.now);
         }
@@ -335,7 +366,7 @@ impl Coordinator<'_> {
         match request.operation {
             Operation::Write(ref write) => {
                 turn.is_over_budget = false;
-                match self.coordinate_write(turn, task, &request.key, write) {
+                match self.coordinate_write(turn, task, &request.key, write, request.author) {
                     Ok(()) => {}
                     // The write needs too many records for one turn. It has changed nothing, so it can start again.
                     Err(_) if turn.is_over_budget => self.write_as_job(turn, task, request),

@@ -35,8 +35,8 @@ pub enum Durability {
     Volatile,
 }
 
-/// The condition for retrying a forwarded write on the next owner when its coordinator has not answered. Only
-/// idempotent writes are retried ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
+/// The condition for retrying a forwarded write on the next owner when its coordinator has not answered. Except with
+/// [`RetryPolicy::Once`], only idempotent writes are retried ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
 /// [`Procedures::may_be_repeated`](crate::Procedures::may_be_repeated)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryPolicy {
@@ -44,12 +44,16 @@ pub enum RetryPolicy {
     Never,
     /// Retry if the coordinator's process has exited ([`Event::Ended`]) and the write is under 32 KiB. If the shell
     /// sends an event's messages before it stores the batch, that node has stored nothing that it did not send.
-    /// Among nodes with [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS), the first attempt is cancelled, so
+    /// With [handovers](crate::Core::with_handovers), the first attempt is cancelled, so
     /// any write that may be repeated is also retried if its coordinator is silent.
     IfEnded,
     /// Retry whenever the coordinator becomes unreachable. It may have stored the write without sending it. If it
     /// returns, a value that was overwritten or removed since then reappears, unless the attempt is cancelled.
     IfGone,
+    /// As `IfGone`, but a retry whose first attempt has arrived gets that one's result. Increments, decisions and
+    /// [some other calls](crate::Procedures::may_be_proposed) are retried too, and take effect once. This needs handovers, and every node
+    /// must have [`Capabilities::PROPOSALS`](crate::Capabilities::PROPOSALS).
+    Once,
 }
 
 /// Statistics on the data that a node holds as a stand-in for unreachable owners.
@@ -99,8 +103,7 @@ pub struct Settings {
     pub over_after_ms: u64,
     /// While an owner is silent, a majority of the owners removes the keys that have been expired for this long. 0: never.
     pub expiry_grace_ms: u64,
-    /// Whether every node has [`Capabilities::LABELS`](crate::Capabilities::LABELS). If not, TTLs are written for the
-    /// whole key, because an older node would not carry a value's own TTL over to the value that replaces it.
+    /// Whether each value of a key can have its own TTL. If not, TTLs are written for the whole key.
     pub labels_ttls: bool,
     /// If set, work that reads or edits more records than this becomes a [`Job`](crate::Job). The shell must then call
     /// [`Core::take_job`](crate::Core::take_job) after each event.
@@ -172,7 +175,8 @@ pub enum Action {
     Dropped(PartitionId),
     /// The node needs a new incarnation, and coordinates no writes until [`Event::Reincarnate`]. With a node id: that
     /// peer knows writes of this incarnation that the disk lacks, because the disk is an old copy; its message was not
-    /// applied. With `None`: a partition's dot counter has reached the rollover limit.
+    /// applied. With `None`: a partition's dot counter has reached the rollover limit, or its next dots belong to a
+    /// [decision](crate::Procedures::is_decision) that has failed. Pass the incarnation to [`Cluster::set_incarnation`](crate::Cluster::set_incarnation) too.
     Amnesia(Option<NodeId>),
     /// The given node sent events of an incarnation that is not in the member list and cannot have started yet. Its
     /// message was not applied.

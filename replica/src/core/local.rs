@@ -33,10 +33,9 @@ use crate::core::local::jobs::Jobs;
 use crate::core::local::totals::Totals;
 use crate::core::{Intake, ReadBudget, Settings, Usage};
 use crate::error::StoreError;
-use crate::id::{Actor, PartitionId};
+use crate::id::{Actor, PartitionId, Ticket};
 use crate::key_hash::KeyGuard;
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::partition::calls::procedure::{NoProcedures, Procedures};
 use crate::partition::{IndexBudget, Partition, Partitions};
 use crate::store::{BatchSeq, Store, Table};
@@ -72,6 +71,7 @@ pub(super) struct Local {
     view_count: u64,
     /// The last correlation id of a request to another node.
     last_ticket: u64,
+    first_ticket: Ticket,
     /// The way in which changes reach the store.
     output: Output,
     /// The sequence number of the last storage batch that this core has emitted.
@@ -79,6 +79,8 @@ pub(super) struct Local {
     flushed_batch: BatchSeq,
     /// Actions and acknowledgements that wait until their batch is on disk.
     awaiting_flush: BTreeMap<BatchSeq, Vec<Deferred>>,
+    /// Set while the last batch has only committed proposals: that batch, and the last one with anything else.
+    delayable: Option<(BatchSeq, BatchSeq)>,
     /// The number of ticks for which something has waited without any flush.
     ticks_without_flush: u64,
     /// Whether a transfer has begun to wait for a flush since the shell last asked.
@@ -128,10 +130,12 @@ impl Local {
             large_writes: large_writes::LargeWrites::default(),
             view_count: 0,
             last_ticket,
+            first_ticket: Ticket(last_ticket),
             output: Output::default(),
             last_batch: BatchSeq::default(),
             flushed_batch: BatchSeq::default(),
             awaiting_flush: BTreeMap::new(),
+            delayable: None,
             ticks_without_flush: 0,
             wants_flush: false,
             intake: Intake::All,
@@ -159,6 +163,11 @@ impl Local {
     pub(super) fn new_ticket(&mut self) -> Ticket {
         self.last_ticket += 1;
         Ticket(self.last_ticket)
+    }
+
+    /// Returns a ticket that differs for each core and each start of this node.
+    pub(super) fn first_ticket(&self) -> Ticket {
+        self.first_ticket
     }
 
     /// Returns the ticket that was given out last.

@@ -5,18 +5,31 @@ use crate::core::local::durability::Deferred;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Core};
 use crate::id::NodeId;
-use crate::message::{Delivery, IncarnationLimit, Message, Page, SurveyAnswer};
+use crate::message::{Delivery, IncarnationLimit, Message, Page};
 use crate::quorum::{AckLevel, Part};
 use crate::store::BatchSeq;
 use crate::vector_clock::Context;
 
 impl Core {
-    /// Handles a message, unless it must wait for a job.
+    /// Handles a message, unless it must wait for a job or a proposal.
     pub(super) fn on_message(&mut self, turn: &mut TurnState<'_>, from: NodeId, message: Message) {
-        if let Some(message) = self.local.jobs.admit(from, message, turn.now) {
+        if let Some(message) = self.local.jobs.admit(from, message, turn.now)
+            && let Some(message) = self.coordinator.admit(from, message)
+        {
             let partition = message.partition();
             self.on_peer(turn, from, message);
             self.receiver().resume_waiters(turn, partition);
+        }
+    }
+
+    /// Resumes the messages and the upkeep that have waited for proposals which have ended.
+    #[inline]
+    pub(super) fn resume_after_proposals(&mut self, turn: &mut TurnState<'_>) {
+        while let Some((partition, messages)) = self.coordinator.take_ended_proposal() {
+            for (from, message) in messages {
+                self.on_message(turn, from, message);
+            }
+            self.upkeep().resume_postponed(turn, partition);
         }
     }
 
@@ -49,7 +62,16 @@ impl Core {
         }
         let origin = |ticket| Origin::Node(from, ticket, partition);
         match message {
-            Message::Forward(ticket, request) | Message::ForwardRead(ticket, request, _) => {
+            Message::ForwardOnce(ticket, mut request, mut name) => {
+                let is_detour = std::mem::take(&mut name.is_detour);
+                request.name = Some(name);
+                if is_detour {
+                    self.coordinator().on_detour(turn, from, ticket, request);
+                } else {
+                    self.coordinator().on_request(turn, Caller::Answer(origin(ticket)), Box::new(request), None);
+                }
+            }
+            Message::Forward(ticket, request) => {
                 self.coordinator().on_request(turn, Caller::Answer(origin(ticket)), Box::new(request), None);
             }
             Message::ForwardWithClock(ticket, request, clock) => {
@@ -135,12 +157,8 @@ impl Core {
             Message::InspectStored(ticket, partition, key) => {
                 self.receiver().on_inspect(turn, from, ticket, partition, &key.0, AckLevel::Disk);
             }
-            Message::Inspected(ticket, _, report) if self.coordinator.is_pending(ticket) => {
-                self.coordinator().on_inspected(turn, from, ticket, *report);
-            }
-            // A node of an earlier release gets `Inspect` in place of `Survey`.
             Message::Inspected(ticket, _, report) => {
-                self.receiver().on_survey_answer(turn, partition, from, ticket, SurveyAnswer::Stored(report.clock));
+                self.coordinator().on_inspected(turn, from, ticket, *report);
             }
             Message::Survey(ticket, _, wanted) => self.anti_entropy().on_survey(turn, partition, from, ticket, &wanted),
             Message::Surveyed(ticket, _, answer) => {
@@ -154,7 +172,10 @@ impl Core {
                     copy.record_fence_report(from, &actor, dots);
                 }
             }
-            Message::Pull(partition, clock) => self.anti_entropy().on_pull(turn, from, partition, &clock),
+            Message::Pull(partition, clock) => {
+                self.coordinator.send_outcomes(turn, from, partition, &clock);
+                self.anti_entropy().on_pull(turn, from, partition, &clock);
+            }
             Message::Missing(_, missing) => {
                 self.receiver().on_page(turn, from, partition, Page::Missing(missing), &Context::new())
             }
@@ -180,8 +201,12 @@ impl Core {
                 Deferred::OwnWrite { ticket, level, is_applied } => {
                     self.coordinator().on_own_write(turn, ticket, level, is_applied)
                 }
-                Deferred::Reply { to, partition, ticket, reply } => {
-                    self.replication.reply_to_node(turn, to, partition, ticket, reply)
+                Deferred::OwnVote(route, vote) => {
+                    let me = self.local.me.node;
+                    self.coordinator().on_vote(turn, me, route, vote);
+                }
+                Deferred::Reply { to, partition, ticket, level } => {
+                    self.replication.reply_to_node(turn, to, partition, ticket, level)
                 }
                 Deferred::OwnReport(ticket, report) => {
                     let me = self.local.me.node;

@@ -20,8 +20,6 @@ use crate::vector_clock::Context;
 #[derive(Debug)]
 pub(super) struct Replication {
     pub(super) bundles: Bundles,
-    /// See [`Core::send_patches`](crate::Core::send_patches).
-    sends_patches: bool,
     zone_lag_samples: ZoneLagSamples,
     /// Partitions that may hold writes that no other node has, each with the clock that a peer must report to clear it.
     unreplicated_writes: BTreeMap<PartitionId, (SoleWrites, Context)>,
@@ -32,7 +30,6 @@ impl Replication {
         let loaded = local.partitions.iter().map(|copy| (copy.id, (SoleWrites::Unknown, copy.clock().clone())));
         Self {
             bundles: Bundles::default(),
-            sends_patches: false,
             zone_lag_samples: ZoneLagSamples::default(),
             unreplicated_writes: loaded.collect(),
         }

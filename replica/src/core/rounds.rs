@@ -80,6 +80,8 @@ impl Core {
         self.coordinator().clear_stale_flags(&view, partition, turn.now.mono_ms);
         self.coordinator().apply_cancellations(turn, partition);
         self.coordinator().claim_ahead(turn, &view, partition);
+        self.coordinator().place_casting_vote(turn, &view, partition);
+        self.coordinator().drop_old_results(turn, &view, partition);
         self.receiver().survey_members(turn, &view, partition);
 
         if self.anti_entropy().is_only_holder(&view, partition) {

@@ -21,9 +21,10 @@ pub(super) struct UpkeepState {
     late_nodes: Vec<NodeId>,
     /// See [`Core::set_exporting_partitions`](crate::Core::set_exporting_partitions).
     exporting_partitions: BTreeSet<PartitionId>,
-    /// See [`Core::set_moves_keys`](crate::Core::set_moves_keys).
+    /// The partitions whose sweeps or counters wait until this node's proposal has ended.
+    postponed: BTreeSet<PartitionId>,
+    /// Whether the shell can move keys between partitions.
     moves_keys: bool,
-    folds_counters: bool,
     /// Whether the partitions' logs together exceeded [`Settings::log_bytes`](crate::Settings::log_bytes) at the last check.
     is_over_log_limit: bool,
 }

@@ -106,7 +106,7 @@ impl Message {
     pub(crate) fn exceeds(&self, limit: &impl Limit) -> bool {
         match self {
             Message::Forward(_, request)
-            | Message::ForwardRead(_, request, _)
+            | Message::ForwardOnce(_, request, _)
             | Message::ForwardWithClock(_, request, _)
             | Message::ForwardAgain(_, request, _)
             | Message::ForwardWrite(_, request)
@@ -146,6 +146,9 @@ impl Message {
             Message::PageWithNeeds(_, Page::Range(range), dependencies) => {
                 limit.is_before_context(dependencies) || limit.is_before_range(range)
             }
+            Message::Term(_, message) => message.proposal().is_some_and(|it| {
+                limit.is_before_context(&it.dependencies) || it.last_dot().is_some_and(|dot| limit.is_before(&dot))
+            }),
             // Its items are checked one by one.
             Message::Bundle(_) => false,
             // These carry no events that the receiver would store.
@@ -165,7 +168,6 @@ impl Message {
             | Message::Survey(..)
             | Message::Close(..)
             | Message::MustStream(..)
-            | Message::Term(..)
             | Message::Handover(..)
             | Message::Unreadable(..)
             | Message::WhoMayOwn(..)

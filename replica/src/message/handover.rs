@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Dot, NodeId};
-use crate::message::Ticket;
-use crate::operation::Answer;
-use crate::vector_clock::Context;
+use crate::id::{Dot, NodeId, Ticket};
+use crate::operation::{Answer, Outcome};
+use crate::vector_clock::{Context, MAX_RUN_EVENTS};
 
 /// A message about a change of coordinator, or about the requests that are in flight during one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,12 +30,43 @@ pub(crate) enum Handover {
     Durable(Ticket),
     /// Tells a silent node that this forwarded write is retried elsewhere.
     Abandon(Ticket),
+    /// The outcomes of forwarded writes, for their retries.
+    Executed(Vec<Executed>),
 }
 
 impl HandoverMessage {
+    pub(crate) fn is_well_formed(&self) -> bool {
+        let Handover::Executed(all) = &self.0 else { return true };
+        all.iter().all(Executed::is_well_formed)
+    }
+
     /// Returns whether it only ends a request, and so need not wait for a job.
     pub(crate) fn is_answer(&self) -> bool {
         matches!(self.0, Handover::Unflushed { .. } | Handover::Durable(_) | Handover::Abandon(_))
+    }
+}
+
+/// A forwarded write that its coordinator has executed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Executed {
+    pub(crate) sender: NodeId,
+    pub(crate) ticket: Ticket,
+    /// The dot that its coordinator had next afterwards.
+    pub(crate) next_dot: Dot,
+    /// The number of its events.
+    pub(crate) events: u64,
+    pub(crate) outcome: Outcome,
+}
+
+impl Executed {
+    pub(crate) fn is_well_formed(&self) -> bool {
+        self.events < self.next_dot.counter && self.next_dot.counter <= MAX_RUN_EVENTS
+    }
+
+    /// Returns its first dot and last counter.
+    pub(crate) fn dots(&self) -> Option<(Dot, u64)> {
+        let first = Dot { counter: self.next_dot.counter - self.events, ..self.next_dot };
+        if self.events == 0 { None } else { Some((first, self.next_dot.counter - 1)) }
     }
 }
 

@@ -16,9 +16,15 @@ pub(crate) const RETRACTIONS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0removed";
 /// The hidden key with a partition's cancelled attempts of writes. It is no feed either.
 pub(crate) const CANCELLATIONS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0cancelled";
 
+/// The hidden key with the results of named writes. It is no feed either.
+pub(crate) const RESULTS: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0results";
+
+/// The hidden key with a partition's [history](crate::history). It is no feed either.
+pub(crate) const HISTORY: &[u8] = b"\xff\x00dotns\xfe\xff\xff\0history";
+
 #[inline]
 pub(crate) fn is_feed(key: &[u8]) -> bool {
-    is_hidden(key) && key != RETRACTIONS && key != CANCELLATIONS
+    is_hidden(key) && ![RETRACTIONS, CANCELLATIONS, RESULTS, HISTORY].contains(&key)
 }
 
 pub(crate) fn key_of(prefix: &[u8]) -> Vec<u8> {

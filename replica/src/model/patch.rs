@@ -52,7 +52,7 @@ impl Patch {
     /// Puts it in the place of an entry's value.
     pub(crate) fn write_to(&self, dot: &Dot, entry: &mut Entry) {
         if let Content::Value { bytes, .. } = &mut entry.content {
-            *bytes = postcard::to_allocvec(self).expect("writing into memory does not fail");
+            *bytes = postcard::to_vec(self).expect("writing into memory does not fail");
         }
         Label::Patch.attach(dot, &mut entry.content);
     }

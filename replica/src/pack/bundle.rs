@@ -5,13 +5,12 @@
 //! body    = delta                                                       its acknowledgement goes to the sender
 //!         | node:16 delta                                               it goes to that node
 //!         | level:1 outcome delta                                       the result of the receiver's forwarded write
+//!         | node:16 dot, events number, outcome                         the result of that node's forwarded write, for its retry
 //!         | nodes:1 timeout:4 key bytes, postcard of the write          a forwarded write
 //!         | [key]                                                       a query for the receiver's clock; with a key, as coordinator
 //!         | time:8 has:1 [checksum:8] context                           the answer to that
 //!         | query | report                                              of a [summary] of clocks
 //!         | gap:1 ..                                                    replies: in memory, or on disk
-//!         | nodes:1 timeout:4 digest:8 key bytes, postcard of the read  before 0.5.0: a forwarded read
-//!         | digest:8 key                                                before 0.5.0: a check of the coordinator's read
 //! outcome = changed number, has:1 [number signed], reply bytes, counter runs
 //! ```
 //! A run of replies is for its ticket, and for one more per byte, which is the distance from the previous ticket. So a
@@ -21,9 +20,10 @@ mod compact;
 pub(crate) mod summary;
 
 use crate::error::StoreError;
-use crate::id::{Dot, NodeId, PartitionId, Seen};
-use crate::message::{Bundle, Delivery, KeyState, Message, NO_DIGEST, Ticket};
-use crate::operation::{ByteString, Observed, Operation, Read, Request, Written};
+use crate::id::{Dot, NodeId, PartitionId, Ticket};
+use crate::message::handover::{Executed, Handover};
+use crate::message::{Bundle, Delivery, HandoverMessage, KeyState, Message};
+use crate::operation::{ByteString, Observed, Operation, Outcome, Request, Written};
 use crate::pack::delta::{DeltaPacker, DeltaReader};
 use crate::pack::{ActorTable, Packer, Totals, Unpacker, damaged};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
@@ -38,17 +38,14 @@ pub(crate) enum Kind {
     DeltaFor,
     DeltaWritten,
     Write,
-    Read,
-    Check,
-    InMemory,
+    InMemory = 6,
     OnDisk,
-    Matches,
-    Digest,
-    ClockQuery,
+    ClockQuery = 10,
     CoordinatorQuery,
     Clock,
     SummaryQuery,
     Summary,
+    Executed,
 }
 
 /// An owner's answer to a query for its clock.
@@ -59,32 +56,29 @@ pub(crate) struct ClockReport {
     pub(crate) wall_ms: u64,
 }
 
-/// A reply of one byte.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
-    Held(AckLevel),
-    Matches,
-}
-
-impl Reply {
-    pub(crate) fn to_message(self, ticket: Ticket, partition: PartitionId) -> Message {
-        match self {
-            Reply::Held(level) => Message::DeltaHeld(ticket, partition, level),
-            Reply::Matches => Message::FetchedSame(ticket, partition),
-        }
-    }
-}
-
-/// The result of a write, without its events and its receipt.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
-    pub(crate) changed: u64,
-    pub(crate) number: Option<i64>,
-    pub(crate) said: Vec<u8>,
-    pub(crate) counter_runs: Vec<Seen>,
-}
-
 impl Outcome {
+    pub(crate) fn of(written: &Written) -> Self {
+        let Written { changed, number, .. } = *written;
+        Self { changed, number, said: written.said.0.clone(), counter_runs: written.own.seen.clone() }
+    }
+
+    #[inline]
+    fn pack(&self, packer: &mut Packer<'_>) {
+        packer.number(self.changed);
+        packer.byte(self.number.is_some().into());
+        self.number.into_iter().for_each(|number| packer.signed(number));
+        packer.bytes(&self.said);
+        packer.seen(&self.counter_runs, Totals::Fractional);
+    }
+
+    #[inline]
+    fn unpack(body: &mut Unpacker<'_>) -> Result<Self, StoreError> {
+        let changed = body.number()?;
+        let number = (body.byte()? != 0).then(|| body.signed()).transpose()?;
+        let said = body.bytes()?;
+        Ok(Self { changed, number, said, counter_runs: body.seen(Totals::Fractional)? })
+    }
+
     /// Completes it with the write's first dot and last counter, if it has made events.
     pub(crate) fn into_written(self, dots: Option<(Dot, u64)>, receipt: Receipt) -> Written {
         let Self { changed, number, said, counter_runs: seen } = self;
@@ -111,7 +105,7 @@ pub(crate) enum Recipient<O> {
 pub(crate) struct BundlePacker {
     items: Vec<u8>,
     /// The items of each kind of reply, with the position of the last one and its last ticket.
-    runs: [(Vec<u8>, usize, Ticket); 3],
+    runs: [(Vec<u8>, usize, Ticket); 2],
     /// The length of all items.
     len: usize,
     timeout_ms: Option<u32>,
@@ -171,17 +165,24 @@ impl BundlePacker {
                 Recipient::AcksTo(node) => packer.array(node.0.into_bytes()),
                 Recipient::Forwarder(outcome, level) => {
                     packer.byte(level.map_or(0, |level| 1 + level as u8));
-                    packer.number(outcome.changed);
-                    packer.byte(outcome.number.is_some().into());
-                    outcome.number.into_iter().for_each(|number| packer.signed(number));
-                    packer.bytes(&outcome.said);
-                    packer.seen(&outcome.counter_runs, Totals::Fractional);
+                    outcome.pack(packer);
                 }
             }
             packer.context(dependencies);
             packer.last_counter = 0;
             packer.dot(&first);
             packer.bytes.extend_from_slice(&delta.changes);
+        });
+    }
+
+    /// Adds the outcome of a write that has events.
+    #[inline]
+    pub(crate) fn add_executed(&mut self, partition: PartitionId, executed: &Executed, actors: &mut ActorTable) {
+        self.add(header(Kind::Executed, partition, executed.ticket), actors, |packer| {
+            packer.array(executed.sender.0.into_bytes());
+            packer.dot(&executed.next_dot);
+            packer.number(executed.events);
+            executed.outcome.pack(packer);
         });
     }
 
@@ -195,7 +196,7 @@ impl BundlePacker {
             packer.byte(request.quorum.nodes.map_or(0, |nodes| nodes.max(1)));
             packer.array(timeout_ms.to_le_bytes());
             packer.bytes(&request.key);
-            packer.bytes = postcard::to_extend(write, std::mem::take(&mut packer.bytes)).expect("it can be encoded");
+            postcard::to_extend(write, &mut packer.bytes).expect("it can be encoded");
         });
     }
 
@@ -233,11 +234,10 @@ impl BundlePacker {
 
     /// Adds a reply. The tickets of different cores are far apart, so a run is for one core.
     #[inline]
-    pub(crate) fn add_reply(&mut self, partition: PartitionId, ticket: Ticket, reply: Reply) {
-        let kind = match reply {
-            Reply::Held(AckLevel::Memory) => Kind::InMemory,
-            Reply::Held(AckLevel::Disk) => Kind::OnDisk,
-            Reply::Matches => Kind::Matches,
+    pub(crate) fn add_reply(&mut self, partition: PartitionId, ticket: Ticket, level: AckLevel) {
+        let kind = match level {
+            AckLevel::Memory => Kind::InMemory,
+            AckLevel::Disk => Kind::OnDisk,
         };
         let (items, start, last) = &mut self.runs[kind as usize - Kind::InMemory as usize];
         match ticket.0.checked_sub(std::mem::replace(last, ticket).0) {
@@ -276,29 +276,22 @@ pub(crate) struct Item<'b> {
 /// Splits off the first item, unless its header is damaged.
 #[inline]
 fn next_item(items: &[u8]) -> Option<(Item<'_>, &[u8])> {
-    use Kind::{
-        Check, Clock, ClockQuery, CoordinatorQuery, Delta, DeltaFor, DeltaWritten, Digest, InMemory, Matches, OnDisk,
-        Read, Summary, SummaryQuery, Write,
-    };
     let (&[kind, p0, p1, l0, l1, l2, l3, ticket @ ..], rest) = items.split_first_chunk::<HEADER_BYTES>()?;
-    let kind = *[
-        Delta,
-        DeltaFor,
-        DeltaWritten,
-        Write,
-        Read,
-        Check,
-        InMemory,
-        OnDisk,
-        Matches,
-        Digest,
-        ClockQuery,
-        CoordinatorQuery,
-        Clock,
-        SummaryQuery,
-        Summary,
-    ]
-    .get(usize::from(kind))?;
+    let kind = match kind {
+        0 => Kind::Delta,
+        1 => Kind::DeltaFor,
+        2 => Kind::DeltaWritten,
+        3 => Kind::Write,
+        6 => Kind::InMemory,
+        7 => Kind::OnDisk,
+        10 => Kind::ClockQuery,
+        11 => Kind::CoordinatorQuery,
+        12 => Kind::Clock,
+        13 => Kind::SummaryQuery,
+        14 => Kind::Summary,
+        15 => Kind::Executed,
+        _ => return None,
+    };
     let partition = PartitionId::new(u16::from_le_bytes([p0, p1]))?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes([l0, l1, l2, l3]) as usize)?;
     Some((Item { kind, partition, ticket: Ticket(u64::from_le_bytes(ticket)), body }, rest))
@@ -357,7 +350,9 @@ impl Bundle {
         let mut messages = Vec::new();
         while let Some(Ok(item)) = items.take_next() {
             match item.replies() {
-                Some((reply, tickets)) => messages.extend(tickets.map(|it| reply.to_message(it, item.partition))),
+                Some((level, tickets)) => {
+                    messages.extend(tickets.map(|it| Message::DeltaHeld(it, item.partition, level)))
+                }
                 None => messages.extend(item.to_message(from, &items.actors)),
             }
         }
@@ -379,18 +374,17 @@ impl<'b> Item<'b> {
         self.body.len()
     }
 
-    /// Returns the reply and the tickets of a run.
+    /// Returns the level and the tickets of a run.
     #[inline]
-    pub(crate) fn replies(&self) -> Option<(Reply, impl Iterator<Item = Ticket> + use<'b>)> {
-        let reply = match self.kind {
-            Kind::InMemory => Reply::Held(AckLevel::Memory),
-            Kind::OnDisk => Reply::Held(AckLevel::Disk),
-            Kind::Matches => Reply::Matches,
+    pub(crate) fn replies(&self) -> Option<(AckLevel, impl Iterator<Item = Ticket> + use<'b>)> {
+        let level = match self.kind {
+            Kind::InMemory => AckLevel::Memory,
+            Kind::OnDisk => AckLevel::Disk,
             _ => return None,
         };
         let mut gaps = self.body.iter();
         let next = move |ticket: &Ticket| ticket.0.checked_add((*gaps.next()?).into()).map(Ticket);
-        Some((reply, std::iter::successors(Some(self.ticket), next)))
+        Some((level, std::iter::successors(Some(self.ticket), next)))
     }
 
     #[inline(always)]
@@ -400,10 +394,7 @@ impl<'b> Item<'b> {
             Kind::DeltaFor => Recipient::AcksTo(NodeId(uuid::Uuid::from_bytes(body.array()?))),
             Kind::DeltaWritten => {
                 let level = [None, Some(AckLevel::Memory), Some(AckLevel::Disk)].get(usize::from(body.byte()?));
-                let changed = body.number()?;
-                let number = (body.byte()? != 0).then(|| body.signed()).transpose()?;
-                let said = body.bytes()?;
-                let outcome = Outcome { changed, number, said, counter_runs: body.seen(Totals::Fractional)? };
+                let outcome = Outcome::unpack(&mut body)?;
                 Recipient::Forwarder(outcome, *level.ok_or_else(|| damaged("invalid acknowledgement level"))?)
             }
             _ => Recipient::AcksToSender,
@@ -412,19 +403,20 @@ impl<'b> Item<'b> {
         Ok(Delta { recipient, dependencies, changes })
     }
 
-    /// Returns the key and the digest of a forwarded read or a check.
-    #[inline]
-    pub(crate) fn key_and_digest(&self, actors: &'b ActorTable) -> Option<(&'b [u8], u64)> {
-        if self.kind == Kind::Check {
-            return self.body.split_first_chunk().map(|(digest, key)| (key, u64::from_le_bytes(*digest)));
-        }
-        let (digest, rest) = self.body.get(5..)?.split_first_chunk()?;
-        Some((Unpacker::new(actors, rest).slice().ok()?, u64::from_le_bytes(*digest)))
-    }
-
     #[inline]
     pub(crate) fn body(&self) -> &'b [u8] {
         self.body
+    }
+
+    /// Unpacks a [`Kind::Executed`].
+    #[inline]
+    pub(crate) fn executed(&self, actors: &ActorTable) -> Result<Executed, StoreError> {
+        let mut body = Unpacker::new(actors, self.body);
+        let sender = NodeId(uuid::Uuid::from_bytes(body.array()?));
+        let next_dot = body.dot()?;
+        let events = body.number()?;
+        let executed = Executed { sender, ticket: self.ticket, next_dot, events, outcome: Outcome::unpack(&mut body)? };
+        if executed.is_well_formed() { Ok(executed) } else { Err(damaged("a write has more events than its author")) }
     }
 
     /// Unpacks a [`Kind::Clock`].
@@ -448,14 +440,8 @@ impl<'b> Item<'b> {
         let mut body = Unpacker::new(actors, self.body);
         let quorum = Quorum { nodes: Some(body.byte()?).filter(|nodes| *nodes > 0), ..Quorum::default() };
         let timeout_ms = Some(u32::from_le_bytes(body.array()?));
-        if self.kind == Kind::Read {
-            body.array::<8>()?;
-        }
         let key = body.bytes()?;
-        let operation = match self.kind {
-            Kind::Read => postcard::from_bytes(body.remaining).map(Operation::Read),
-            _ => postcard::from_bytes(body.remaining).map(Operation::Write),
-        };
+        let operation = postcard::from_bytes(body.remaining).map(Operation::Write);
         let operation = operation.map_err(|_| damaged("invalid operation"))?;
         Ok(Request { quorum, timeout_ms, ..Request::new(self.partition, key, operation) })
     }
@@ -463,22 +449,20 @@ impl<'b> Item<'b> {
     /// Returns the message that it stands for. That of a run is its first.
     pub(crate) fn to_message(self, from: NodeId, actors: &'b ActorTable) -> Result<Message, StoreError> {
         let Self { ticket, partition, .. } = self;
-        let key_and_digest = || self.key_and_digest(actors).ok_or_else(|| damaged("unexpected end of data"));
         Ok(match (self.kind, self.replies()) {
-            (_, Some((reply, _))) => reply.to_message(ticket, partition),
-            (Kind::Digest | Kind::SummaryQuery | Kind::Summary, _) => Message::FetchedNothing(ticket, partition),
-            (Kind::ClockQuery | Kind::CoordinatorQuery, _) => Message::clock_query(ticket, partition),
+            (_, Some((level, _))) => Message::DeltaHeld(ticket, partition, level),
+            (Kind::SummaryQuery | Kind::Summary, _) => Message::FetchedNothing(ticket, partition),
+            (Kind::ClockQuery | Kind::CoordinatorQuery, _) => Message::clock_query(ticket, partition.into()),
             (Kind::Clock, _) => {
                 let (key, residual) = Default::default();
                 let state = KeyState { key, residual, cells: Vec::new(), whole: false, events: Vec::new() };
                 Message::FetchedState(ticket, partition, Box::new(state), self.clock(actors)?.clock)
             }
-            (Kind::Write, _) => Message::ForwardWrite(ticket, self.request(actors)?),
-            (Kind::Read, _) => Message::ForwardRead(ticket, self.request(actors)?, key_and_digest()?.1),
-            // The coordinator needs only this node's clock, to tell whether it is the one that is behind.
-            (Kind::Check, _) => {
-                Message::Fetch(ticket, partition, key_and_digest()?.0.into(), Read::Cells(Vec::new()), NO_DIGEST)
+            (Kind::Executed, _) => {
+                let body = Handover::Executed(vec![self.executed(actors)?]);
+                Message::Handover(partition, Box::new(HandoverMessage(body)))
             }
+            (Kind::Write, _) => Message::ForwardWrite(ticket, self.request(actors)?),
             _ => {
                 let Delta { recipient, dependencies, changes } = self.delta(actors)?;
                 let changes = changes.into_changes()?;

@@ -13,6 +13,7 @@ use crdt::{Content, Tallies, Tally};
 use crate::error::StoreError;
 use crate::id::{Dot, Entry, Seen};
 use crate::message::Change;
+use crate::message::term::PackedDelta;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef};
 use crate::pack::plain::{Payload, Single};
 use crate::pack::{ActorTable, Packer, Unpacker, damaged};
@@ -141,10 +142,26 @@ impl DeltaPacker {
         }
     }
 
+    /// Returns the changes, unless there are none.
+    pub(crate) fn into_packed(self) -> Option<PackedDelta> {
+        let (first, last) = self.dots?;
+        Some(PackedDelta { actors: self.actors.actors().to_vec(), first, last, changes: self.changes })
+    }
+
     /// Unpacks the changes.
     pub(crate) fn to_changes(&self) -> Vec<Change> {
         let reader = self.dots.map(|(next, _)| DeltaReader { actors: &self.actors, rest: &self.changes, next });
         reader.map_or(Ok(Vec::new()), DeltaReader::into_changes).expect("what this node has packed unpacks")
+    }
+}
+
+impl PackedDelta {
+    pub(crate) fn read<R>(&self, read: impl FnOnce(DeltaReader<'_>) -> R) -> R {
+        read(DeltaReader { actors: &ActorTable::for_reading(&self.actors), rest: &self.changes, next: self.first })
+    }
+
+    pub(crate) fn to_changes(&self) -> Result<Vec<Change>, StoreError> {
+        self.read(|reader| reader.into_changes())
     }
 }
 

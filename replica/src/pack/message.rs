@@ -322,7 +322,7 @@ mod tests {
     }
 
     fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
-        postcard::from_bytes(&postcard::to_allocvec(value).unwrap()).unwrap()
+        postcard::from_bytes(&postcard::to_vec(value).unwrap()).unwrap()
     }
 
     quickcheck! {
@@ -344,7 +344,7 @@ mod tests {
         }
 
         fn decoding_random_bytes_as_an_anti_entropy_response_never_panics(bytes: Vec<u8>) -> bool {
-            let framed = postcard::to_allocvec(serde_bytes::Bytes::new(&bytes)).unwrap();
+            let framed = postcard::to_vec(serde_bytes::Bytes::new(&bytes)).unwrap();
             let _ = postcard::from_bytes::<MissingKeys>(&framed);
             let _ = postcard::from_bytes::<StreamedRange>(&framed);
             true

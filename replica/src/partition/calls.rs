@@ -6,3 +6,5 @@ mod map;
 pub(crate) mod procedure;
 pub(super) mod reach;
 pub(crate) mod reduced;
+pub(super) mod results;
+pub(super) mod trial;

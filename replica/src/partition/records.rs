@@ -7,5 +7,6 @@ pub(super) mod large_value;
 pub(super) mod meta;
 pub(super) mod meter;
 pub(super) mod open;
+pub(super) mod overlap;
 pub(crate) mod replay;
 pub(super) mod walk;

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::history::{HiddenValues, HistoryRules};
 use crate::id::{Incarnation, NodeId};
 use crate::message::claims::Roster;
 use crate::partition::anti_entropy::page_size::LastPage;
@@ -140,4 +141,15 @@ pub(crate) struct Cleanup {
     /// Incarnations up to this one started so long ago that their predecessors' clock entries may be compacted.
     pub(crate) max_sealable_incarnation: Option<Incarnation>,
     pub(crate) counters: Counters,
+}
+
+/// What is known of the partition's [history](crate::history).
+#[derive(Clone, Debug, Default)]
+pub(super) struct History {
+    pub(super) rules: Arc<HistoryRules>,
+    pub(super) hidden: HiddenValues,
+    /// Whether it has had an entry since the start.
+    pub(super) may_exist: bool,
+    /// Its growth since the start. Writes that were rolled back count too, and clears do not.
+    pub(super) grown_bytes: i64,
 }

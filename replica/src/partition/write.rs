@@ -8,6 +8,7 @@ pub(super) mod elision;
 pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod feed;
+pub(in crate::partition) mod history;
 pub(super) mod increment;
 pub(super) mod notes;
 pub(super) mod pending;

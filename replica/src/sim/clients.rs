@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::sim::{Dice, SimEvent, World, nodes, partition};
 use crate::{
     Answer, Brief, Contents, Context, Event, Locality, NoProcedures, Operation, PartitionId, Procedures, Read, Request,
-    RequestId,
+    RequestId, Write,
 };
 
 /// The workload of a simulation run.
@@ -57,7 +57,9 @@ impl World<'_> {
             self.last_request_id += 1;
             let id = RequestId(self.last_request_id);
             let mut request = self.clients.next(id, &mut self.rng, partition());
-            if self.plan.zones > 1 && self.sick.is_none() && self.rng.percent(70) {
+            let is_decision = |request: &Request| matches!(&request.operation, Operation::Write(Write::Call(call)) if self.clients.procedures().is_decision(&call.0));
+            let may_be_local = self.plan.zones > 1 && self.sick.is_none() && !is_decision(&request);
+            if may_be_local && self.rng.percent(70) {
                 request.quorum.locality = Locality::Zone;
             }
             self.quorum_check.on_request(id, &request);

@@ -2,10 +2,12 @@
 
 use uuid::Uuid;
 
+use crate::message::term::Proposal;
 use crate::partition::Partition;
+use crate::quorum::Route;
 use crate::sim::disk::Disk;
 use crate::sim::{Node, SimEvent, World, partition};
-use crate::{Actor, BatchSeq, Context, Event, Incarnation, MemoryStore, NodeId, Settings};
+use crate::{Actor, BatchSeq, Context, Event, Incarnation, MemoryStore, NodeId, Settings, Store as _, record};
 
 /// A kind of injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,13 +52,11 @@ pub enum Fault {
     Upgrade,
     /// A cluster metadata value is written.
     Decision,
-    /// A message is dropped or downgraded because its receiver lacks a capability.
-    NotUnderstood,
 }
 
 impl Fault {
     /// All kinds of faults.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 20] = [
         Self::Cut,
         Self::OneWay,
         Self::Loss,
@@ -77,7 +77,6 @@ impl Fault {
         Self::Refused,
         Self::Upgrade,
         Self::Decision,
-        Self::NotUnderstood,
     ];
 }
 
@@ -256,6 +255,20 @@ impl World<'_> {
         self.partition_in(n, partition(), self.nodes[n].disk.durable()).stored_dots()
     }
 
+    /// As [`World::durable_dots`], with those of the proposal that the node has accepted.
+    pub(super) fn voted_dots(&self, n: usize) -> Context {
+        let mut dots = self.durable_dots(n);
+        for route in Route::both(partition()) {
+            let record = self.nodes[n].disk.durable().get(&record::accepted_proposal(route));
+            let Some(record) = record.expect("the simulated disk reads") else { continue };
+            let (proposal, _): (Proposal, bool) = record::decode(&record).expect("it decodes");
+            if let Some(changes) = proposal.changes {
+                dots.insert_stretch(&changes.first, &changes.last_dot());
+            }
+        }
+        dots
+    }
+
     pub(super) fn partition_in(&self, n: usize, partition: crate::PartitionId, records: &MemoryStore) -> Partition {
         let actor = Actor { node: self.nodes[n].id, incarnation: Incarnation(0) };
         Partition::load(partition, actor, Settings::default().limits(), records).expect("the simulated disk reads")
@@ -271,7 +284,7 @@ impl World<'_> {
             return;
         }
         let mut paths = Vec::new();
-        let table = [b'K', b'C'][self.rng.below(2)];
+        let table = b"KC"[self.rng.below(2)];
         let scanned = crate::Store::scan(&self.nodes[victim].disk.store, &[table], &[table], &mut |path, _| {
             paths.push(path.to_vec());
             std::ops::ControlFlow::Continue(())

@@ -31,8 +31,15 @@ pub(super) fn unbundled(from: NodeId, message: &Message) -> Cow<'_, [Message]> {
 }
 
 /// Returns the changes of a message that the oracle follows: those in the clients' partition.
-pub(super) fn checked_changes(message: &Message) -> &[Change] {
-    if message.partition() == partition() { message.changes() } else { &[] }
+pub(super) fn checked_changes(message: &Message) -> Cow<'_, [Change]> {
+    match message {
+        _ if message.partition() != partition() => Cow::Borrowed(&[]),
+        Message::Term(_, message) => {
+            let changes = message.proposal().and_then(|proposal| proposal.changes.as_ref());
+            changes.map_or(Vec::new(), |changes| changes.to_changes().expect("they unpack")).into()
+        }
+        _ => message.changes().into(),
+    }
 }
 
 /// The longest frame between two nodes.
@@ -98,7 +105,11 @@ impl World<'_> {
         let is_forward = |message: &Message| {
             matches!(
                 message,
-                Message::Forward(..) | Message::ForwardWrite(..) | Message::Detour(..) | Message::ForwardAgain(..)
+                Message::Forward(..)
+                    | Message::ForwardWrite(..)
+                    | Message::Detour(..)
+                    | Message::ForwardAgain(..)
+                    | Message::ForwardOnce(..)
             )
         };
         let sender = self.nodes[from].id;
@@ -109,8 +120,7 @@ impl World<'_> {
             return held.push(packet);
         }
         if self.plan.upgrades {
-            let Some(downgraded) = self.downgrade(from, to, packet) else { return };
-            packet = downgraded;
+            self.check_known(to, &packet);
         }
         for _ in 0..=u8::from(doubled) {
             let slow = if self.rng.percent(3) { self.rng.between(100, 3_000) } else { 0 };
@@ -200,13 +210,17 @@ impl World<'_> {
     }
 
     /// Encodes and decodes a packet; checks the frame size limit.
-    fn over_the_wire<T: Serialize + DeserializeOwned>(&mut self, link: Link, packet: &T) -> Result<T, postcard::Error> {
-        let bytes = postcard::to_extend(packet, Vec::new())?;
+    fn over_the_wire<T: Serialize + DeserializeOwned>(
+        &mut self,
+        link: Link,
+        packet: &T,
+    ) -> Result<T, Box<dyn std::error::Error>> {
+        let bytes = postcard::to_vec(packet)?;
         let limit = if self.plan.limits { FRAME_BYTES / 1_024 } else { FRAME_BYTES };
         if bytes.len() > limit {
             self.violation = Some(format!("a message of {} bytes is over the limit of {limit}", bytes.len()));
         }
         self.trace.add_delivery(link, &bytes);
-        postcard::from_bytes(&bytes)
+        Ok(postcard::from_bytes(&bytes)?)
     }
 }

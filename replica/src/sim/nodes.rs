@@ -8,9 +8,9 @@ use crate::sim::network::{Packet, checked_changes, unbundled};
 use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
 use crate::wal::Changes;
 use crate::{
-    Action, BatchSeq, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability,
-    Event, Exposure, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PING_MS,
-    PartitionId, PartitionSet, Presence, Request, Settings, TICK_MS,
+    Action, BatchSeq, Callers, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability, Event, Exposure,
+    HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PING_MS, PartitionId,
+    PartitionSet, Presence, Request, Settings, TICK_MS,
 };
 
 pub(super) fn clears(request: &Request) -> bool {
@@ -70,7 +70,7 @@ impl World<'_> {
             self.schedule_in(1..1_500, SimEvent::Discover(self.boot(n)));
         }
         self.on_cluster(n, |cluster, _, out| cluster.start(out));
-        if self.plan.zones > 1 && self.nodes[n].capabilities.has(Capabilities::ZONES) {
+        if self.plan.zones > 1 {
             let zone = format!("zone-{}", n % self.plan.zones);
             self.on_cluster(n, |cluster, _, out| cluster.set_zone(&zone, out).expect("the metadata has room"));
         }
@@ -99,6 +99,7 @@ impl World<'_> {
         let settings = Settings {
             durability,
             timeout_ms: 1_000,
+            repeats_writes: if self.plan.once { crate::RetryPolicy::Once } else { crate::RetryPolicy::IfEnded },
             answer_bytes,
             stand_in_bytes,
             log_bytes,
@@ -178,16 +179,12 @@ impl World<'_> {
 
     /// Handles events in one turn, so that their messages share bundles.
     pub(super) fn core_turn(&mut self, n: usize, events: impl IntoIterator<Item = Event>) {
-        let reads_bundles = |node: &&Node| node.capabilities.has(Capabilities::BUNDLES);
         // That sabotage edits ordinary deltas.
-        let sends_bundles = reads_bundles(&&self.nodes[n]) && self.plan.sabotage != Some(Sabotage::DeltaWithoutPast);
-        let readers =
-            self.nodes.iter().filter(|node| sends_bundles && reads_bundles(node)).map(|node| node.id).collect();
+        let sends_bundles = self.plan.sabotage != Some(Sabotage::DeltaWithoutPast);
+        let readers = if sends_bundles { self.nodes.iter().map(|node| node.id).collect() } else { [].into() };
         let takes_brief = |event: &Event| matches!(event, Event::Client(id, _) if self.clients.takes_brief(*id));
         let events: Vec<(bool, Event)> = events.into_iter().map(|event| (takes_brief(&event), event)).collect();
-        let common = self.nodes.iter().map(|node| node.capabilities).fold(Capabilities::OURS, Capabilities::common);
         self.on_core(n, |core, now, store, actions| {
-            core.use_capabilities(common);
             let mut turn = core.turn(now, store, actions);
             turn.use_bundles(&readers);
             for (takes_brief, event) in events {
@@ -265,7 +262,7 @@ impl World<'_> {
                 self.coverage.count_sent(self.nodes[n].id, message);
                 // A read of this turn can show a write whose bundle leaves only after the answer.
                 for message in unbundled(self.nodes[n].id, message).iter() {
-                    self.causal_order.on_write(checked_changes(message), &before);
+                    self.causal_order.on_write(&checked_changes(message), &before);
                     checked_changes(message).iter().for_each(|change| self.oracle.minted(change));
                 }
             }
@@ -389,7 +386,9 @@ impl World<'_> {
                 let (seconds, jitter) = self.seconds_and_jitter();
                 // Not in the second in which a copy has started: see `start`.
                 let seconds = seconds + u32::from(self.has_just_started_elsewhere(n, seconds));
-                self.reincarnate(n, self.nodes[n].incarnation.next(seconds, jitter));
+                let incarnation = self.nodes[n].incarnation.next(seconds, jitter);
+                self.reincarnate(n, incarnation);
+                self.on_cluster(n, |cluster, now, out| cluster.set_incarnation(incarnation, now, out));
             }
             // Alarms are expected after injected corruption.
             Action::Alarm(_) if self.plan.rot && self.now_ms > self.plan.troubled_ms => {}

@@ -23,12 +23,14 @@ pub struct Plan {
     pub layouts: bool,
     /// Whether a node's disk is sometimes copied, and the copy started beside the original.
     pub copies: bool,
-    /// Whether nodes are upgraded and downgraded during the run, so that their capabilities differ.
+    /// Whether nodes are upgraded and downgraded during the run. None may be sent what its release does not know.
     pub upgrades: bool,
     /// Whether size limits are divided by 1,024, so that clients come near them.
     pub limits: bool,
     /// Whether a record is lost from a disk after the cluster has converged.
     pub rot: bool,
+    /// Whether forwarded writes are retried so that they take effect [once](crate::RetryPolicy::Once).
+    pub once: bool,
     /// The number of zones. With several, messages between them take up to 150 ms longer, and most requests have
     /// [`Locality::Zone`](crate::Locality::Zone).
     pub zones: usize,
@@ -60,6 +62,7 @@ impl Default for Plan {
             upgrades: false,
             limits: false,
             rot: false,
+            once: false,
             zones: 1,
             replicas: DEFAULT_REPLICAS,
             scene: None,

@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 
 use crate::sim::network::{Link, Packet};
 use crate::sim::{Boot, Clients, Plan, SimEvent, World, partition};
-use crate::{Answer, Capabilities, Condition, Intake, PING_MS, Request, RequestId};
+use crate::{Answer, Condition, Intake, PING_MS, Request, RequestId};
 
 /// The time by which the nodes have met, and the clients begin.
 const WARM_UP_MS: u64 = 3_000;
@@ -157,9 +157,6 @@ impl World<'_> {
         self.schedule(self.now_ms + PING_MS, SimEvent::Ping(boot));
         let sickness = self.sickness_of(n);
         let node = &mut self.nodes[n];
-        if !node.capabilities.has(Capabilities::HANDOVERS) {
-            return;
-        }
         let Some((core, _)) = &mut node.process else { return };
         if core.has_handed_over() {
             return self.stop_cleanly(n);

@@ -234,7 +234,8 @@ fn direct_commands_follow_the_model_and_survive_crashes() {
 fn cross_slot_call_waits_for_the_first_view() {
     let (disk, now) = (Disk::new(true), Now { mono_ms: 0, wall_ms: START_WALL_MS });
     let (partitions, locate) = (vec![partition()], Arc::new(|_: &[u8]| partition()));
-    let call = CrossCall { id: RequestId(1), call: [].into(), partitions, quorum: Quorum::default(), locate };
+    let call =
+        CrossCall { id: RequestId(1), call: [].into(), partitions, quorum: Quorum::default(), locate, author: None };
     let crossed = Core::call_across(&mut [&mut start(&disk, 1)], now, &call, &disk.store, false);
     assert!(matches!(crossed, Crossed::Busy), "{crossed:?}");
 }

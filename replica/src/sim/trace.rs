@@ -31,7 +31,7 @@ impl Trace {
             // The bytes follow if the message is delivered.
             Action::Send(to, _) => to.hash(&mut self.0),
             Action::Answer(id, answer) => {
-                let bytes = postcard::to_extend(answer, Vec::new()).expect("an answer encodes");
+                let bytes = postcard::to_vec(answer).expect("an answer encodes");
                 (id.0, bytes).hash(&mut self.0);
             }
             other => format!("{other:?}").hash(&mut self.0),

@@ -1,8 +1,8 @@
 //! Simulates rolling upgrades: each node has the capabilities of its release, and must be sent nothing beyond them.
 
+use crate::Capabilities;
 use crate::sim::network::Packet;
 use crate::sim::{Fault, SimEvent, World};
-use crate::{Capabilities, Locality, Message};
 
 /// The names of the cluster metadata values.
 const NAMES: [&[u8]; 3] = [b"x", b"y", b"z"];
@@ -12,11 +12,8 @@ impl World<'_> {
     pub(super) fn upgrade(&mut self) {
         let is_rolling = self.now_ms < self.plan.troubled_ms;
         let n = self.rng.below(self.nodes.len());
-        let capabilities = match self.rng.below(4) {
-            0 if is_rolling => Capabilities::UNIVERSAL,
-            1 if is_rolling => Capabilities(self.rng.between(0, Capabilities::OURS.0 + 1) | Capabilities::UNIVERSAL.0),
-            _ => Capabilities::OURS,
-        };
+        let is_earlier = is_rolling && self.rng.percent(50);
+        let capabilities = if is_earlier { Capabilities::REQUIRED } else { Capabilities::OURS };
         for n in if is_rolling { n..n + 1 } else { 0..self.nodes.len() } {
             if self.nodes[n].capabilities != capabilities {
                 self.count(Fault::Upgrade);
@@ -49,20 +46,11 @@ impl World<'_> {
         self.schedule(self.now_ms + next, SimEvent::SetMetadata);
     }
 
-    /// Downgrades a packet to the capabilities that both nodes have.
-    pub(super) fn downgrade(&mut self, from: usize, to: usize, packet: Packet) -> Option<Packet> {
-        let both = self.nodes[from].capabilities.common(self.nodes[to].capabilities);
-        let downgraded = match &packet {
-            Packet::Core(message) => message.understood(both).map(|it| Packet::Core(Box::new(it.into_owned()))),
-            Packet::Gossip(gossip) => gossip.understood(both).map(|it| Packet::Gossip(it.into_owned())),
-        };
-        if downgraded.as_ref() != Some(&packet) {
-            self.count(Fault::NotUnderstood);
-        }
-        if let Some(packet) = downgraded.as_ref().filter(|packet| !can_decode(self.nodes[to].capabilities, packet)) {
+    /// Checks that the receiver of a packet can decode it.
+    pub(super) fn check_known(&mut self, to: usize, packet: &Packet) {
+        if !self.nodes[to].capabilities.has(needed_for(packet)) {
             self.violation = Some(format!("node {to} is sent what its release does not know: {packet:?}"));
         }
-        downgraded
     }
 
     /// Checks that all nodes end with the same cluster metadata.
@@ -73,30 +61,12 @@ impl World<'_> {
     }
 }
 
-/// Returns whether a node with these capabilities can decode the packet, judged by its variant number (the first byte).
-/// A node knows the variants of release 0.1.0 and those that its capabilities add.
-fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
-    let bytes = match packet {
-        Packet::Core(message) => postcard::to_extend(&**message, Vec::new()),
-        Packet::Gossip(gossip) => postcard::to_extend(gossip, Vec::new()),
+/// Returns the capabilities that decode a packet, judged by its variant number (the first byte).
+fn needed_for(packet: &Packet) -> Capabilities {
+    let (bytes, variants_of_0_6) = match packet {
+        Packet::Core(message) => (postcard::to_vec(&**message), 43),
+        Packet::Gossip(gossip) => (postcard::to_vec(gossip), 7),
     };
-    if let Packet::Core(message) = packet
-        && let Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) =
-            &**message
-        && request.quorum.locality == Locality::Zone
-    {
-        return supported.has(Capabilities::ZONES);
-    }
-    match (packet, bytes.unwrap_or_default().first()) {
-        (Packet::Core(_), Some(..31)) | (Packet::Gossip(_), Some(..4)) => true,
-        (Packet::Core(_), Some(31)) => supported.has(Capabilities::ZONES),
-        (Packet::Core(_), Some(32..35)) => supported.has(Capabilities::CAUSAL_ORDER),
-        (Packet::Core(_), Some(35)) => supported.has(Capabilities::BUNDLES),
-        (Packet::Core(_), Some(36 | 37)) | (Packet::Gossip(_), Some(5)) => supported.has(Capabilities::TERMS),
-        (Packet::Core(_), Some(38)) => supported.has(Capabilities::READ_BARRIERS),
-        (Packet::Core(_), Some(39 | 40)) | (Packet::Gossip(_), Some(6)) => supported.has(Capabilities::HANDOVERS),
-        (Packet::Core(_), Some(41 | 42)) => supported.has(Capabilities::SURVEYS),
-        (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
-        _ => false,
-    }
+    let is_old = bytes.is_ok_and(|bytes| bytes[0] < variants_of_0_6);
+    if is_old { Capabilities::REQUIRED } else { Capabilities::OURS }
 }

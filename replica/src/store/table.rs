@@ -196,7 +196,7 @@ impl Table {
     pub(crate) fn prefetch(&self, starts: impl Iterator<Item = PathStart>) {
         let mut lookups = SmallVec::<[_; 64]>::new();
         for mut start in starts {
-            for table in [b'K', b'C'] {
+            for table in *b"KC" {
                 start[0] = table;
                 lookups.push((&self.records(&start).tree, start));
             }

@@ -355,7 +355,7 @@ fn shrink_child(parent: &mut Node, index: usize, bytes: &mut usize) {
         return;
     }
     let before = parent.bytes();
-    let mut pairs = [index.checked_sub(1), Some(index).filter(|_| index < parent.len())].into_iter().flatten();
+    let mut pairs = [index.checked_sub(1), (index < parent.len()).then_some(index)].into_iter().flatten();
     if let Some(lower) = pairs.find(|lower| parent.children[*lower].can_merge(&parent.children[lower + 1])) {
         let upper = parent.children.remove(lower + 1);
         let merged = parent.children[lower].merged(&upper);

@@ -1,7 +1,7 @@
 //! The disk of a core under test, in memory. As the server's, it has a write-ahead log and checkpoints.
 
 use replica::wal::{Change, Changes};
-use replica::{Actor, BatchSeq, Capabilities, Core, MemoryStore, PartitionId, Replay, Settings};
+use replica::{Actor, BatchSeq, Core, MemoryStore, PartitionId, Replay, Settings};
 
 /// Small, so that short tests restart from both a checkpoint and a log.
 const BATCHES_PER_CHECKPOINT: u64 = 7;
@@ -38,7 +38,7 @@ impl Disk {
         self.covered_bytes = None;
         let mut core = Core::new(actor, settings, partitions.iter().copied(), &self.store).expect("the store reads");
         if self.takes_batches {
-            core.use_capabilities(Capabilities::OURS);
+            core.use_server_protocol();
         } else {
             core.use_server_features(&self.store).expect("the store reads");
             core.set_table_limit(TABLE_BYTES);

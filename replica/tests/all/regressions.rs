@@ -56,7 +56,7 @@ impl Replica {
         let actor = Actor { node: node(n), incarnation: Incarnation(1) };
         let settings = Settings { answer_bytes, stream_bytes_per_s: u64::MAX, ..Settings::default() };
         let mut core = disk.open(actor, settings, &[partition()]);
-        core.use_capabilities(crate::WITHOUT_HANDOVERS);
+        core.set_handovers(false);
         let mut replica = Self { id: node(n), core, disk, now_ms: 0, wall_ms: 1, has_bootstrapped: false };
         replica.handle(Event::View(view(node(n), ready, all)));
         replica

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::load::Load;
+use crate::load::{Load, Wait};
 use crate::servers::{connect, dotted, rank_among_owners, redis, wait_for, words};
 use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
@@ -19,7 +19,7 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     };
     let (majority, one_copy) = (loads("three-nodes"), loads("three-nodes-w1"));
     let waits = [(1, 1), (16, 1), (16, 16)].map(|(pipeline, every)| {
-        let load = Load { wait_every: Some(every), ..Load::new("set", pipeline) };
+        let load = Load { wait_every: Some((every, Wait::Received)), ..Load::new("set", pipeline) };
         (format!("three-nodes-wait-every-{every}-p{pipeline}-set"), load)
     });
     let waits = Vec::from_iter(waits.into_iter().filter(|(name, _)| chosen.has(name)));

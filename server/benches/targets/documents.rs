@@ -41,7 +41,12 @@ impl Connected {
     fn new(address: &str, key: &str) -> Self {
         let socket = socket_to(address);
         let secret = || Ok(fastrand::u128(..).to_le_bytes());
-        let mut device = Device::open(Memory::default(), server::node::wall_ms, secret).expect("empty storage");
+        let mut device = Device::open(
+            Memory::default(),
+            || std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64),
+            secret,
+        )
+        .expect("empty storage");
         device.connect(key.as_bytes());
         let mut connected = Self { device, socket, bytes: [0; 2] };
         connected.until(|_| true);

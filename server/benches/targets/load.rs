@@ -1,6 +1,5 @@
 //! Drives servers with redis-benchmark.
 
-use std::io::Write as _;
 use std::process::Command;
 use std::time::Instant;
 
@@ -8,6 +7,7 @@ use futures_util::future::try_join_all;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+use crate::resp_client::request;
 use crate::servers::{Server, cpu_seconds};
 
 /// Server processes, and the ports that share the clients.
@@ -22,8 +22,14 @@ pub(crate) struct Load {
     pub(crate) keys: u32,
     pub(crate) clients: u32,
     pub(crate) requests: u32,
-    /// With `Some`, our own clients send the `SET`s, with a `WAIT 1` after every so many of them, or with 0 none.
-    pub(crate) wait_every: Option<u32>,
+    /// With `Some`, our own clients send the writes, and wait for a replica after every so many of them, or with 0 never.
+    pub(crate) wait_every: Option<(u32, Wait)>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Wait {
+    Received,
+    Synced,
 }
 
 /// The result of a run.
@@ -49,7 +55,7 @@ impl Load {
     /// Runs both sides in turns, as a shared machine's speed drifts, and prints the pair with the median ratio.
     pub(crate) fn compare(self, name: &str, ours: Side<'_>, theirs: Side<'_>) {
         // A reply of ours has waited for a second node already.
-        let our_load = Self { wait_every: self.wait_every.map(|_| 0), ..self };
+        let our_load = Self { wait_every: self.wait_every.map(|(_, wait)| (0, wait)), ..self };
         let mut pairs = [(); 3].map(|()| [our_load.shared_by(ours), self.shared_by(theirs)]);
         let ratio = |[(ours, _), (theirs, _)]: &[(Measured, f64); 2]| ours.per_second / theirs.per_second;
         pairs.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
@@ -76,8 +82,8 @@ impl Load {
     }
 
     pub(crate) fn run(self, port: u16) -> Measured {
-        if let Some(every) = self.wait_every {
-            return self.run_with_waits(port, every);
+        if let Some((every, wait)) = self.wait_every {
+            return self.run_with_waits(port, every, wait);
         }
         let numbers = [
             ("-p", u32::from(port)),
@@ -101,20 +107,28 @@ impl Load {
         Measured { per_second: figure("rps"), p99_ms: figure("p99_latency_ms") }
     }
 
-    /// Sends `SET`s with `WAIT`s between them, which redis-benchmark cannot. The p99 is that of whole pipelines.
-    fn run_with_waits(self, port: u16, every: u32) -> Measured {
+    /// Sends writes with waits between them, which redis-benchmark cannot. The p99 is that of whole pipelines.
+    fn run_with_waits(self, port: u16, every: u32, wait: Wait) -> Measured {
         let value = "x".repeat(self.value_bytes as usize);
+        let (wait, lines_of_wait) = match wait {
+            Wait::Received => (request(&["WAIT", "1", "0"]), 1),
+            Wait::Synced => (request(&["WAITAOF", "1", "1", "0"]), 3),
+        };
         let client = async || {
             let mut stream = BufReader::new(TcpStream::connect(("127.0.0.1", port)).await?);
             let (mut times, mut line) = (Vec::new(), Vec::new());
             for _ in 0..self.requests / self.clients / self.pipeline {
-                let (mut commands, mut replies) = (Vec::new(), self.pipeline);
+                let (mut commands, mut replies) = (Vec::<u8>::new(), self.pipeline);
                 for number in 1..=self.pipeline {
-                    let key = fastrand::u32(..self.keys);
-                    write!(commands, "*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${}\r\n{value}\r\n", value.len())?;
+                    let key = format!("{}:{:012}", self.command, fastrand::u32(..self.keys));
+                    commands.extend(match self.command {
+                        "incr" => request(&["INCR", &key]),
+                        "set-nx" => request(&["SET", &key, &value, "NX"]),
+                        _ => request(&["SET", &key, &value]),
+                    });
                     if number.is_multiple_of(every) {
-                        commands.extend(b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
-                        replies += 1;
+                        commands.extend(&wait);
+                        replies += lines_of_wait;
                     }
                 }
                 let sent = Instant::now();
@@ -122,7 +136,7 @@ impl Load {
                 for _ in 0..replies {
                     line.clear();
                     stream.read_until(b'\n', &mut line).await?;
-                    assert!(matches!(line.first(), Some(b'+' | b':')), "{}", line.escape_ascii());
+                    assert!(matches!(line.first(), Some(b'+' | b':' | b'*' | b'$')), "{}", line.escape_ascii());
                 }
                 times.push(sent.elapsed());
             }

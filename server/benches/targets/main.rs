@@ -13,10 +13,12 @@
 mod applications;
 mod cluster;
 mod costs;
+mod decisions;
 mod documents;
 mod failover;
 mod feeds;
 mod footprint;
+mod history;
 mod jobs;
 mod large_partition;
 mod load;
@@ -70,10 +72,12 @@ fn main() {
     jobs::run(&chosen, &scratch.path().join("jobs"));
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));
+    decisions::run(&chosen, &scratch.path().join("decisions"));
     failover::run(&chosen, &scratch.path().join("failover"));
     zones::run(&chosen, &scratch.path().join("zones"));
     documents::run(&chosen, &scratch.path().join("documents"));
     feeds::run(&chosen, &scratch.path().join("feeds"));
+    history::run(&chosen, &scratch.path().join("history"));
     slot_moves::run(&chosen, &scratch.path().join("moves"));
     large_partition::run(&chosen, &scratch.path().join("large"));
     costs::run(&chosen, &scratch.path().join("costs"));

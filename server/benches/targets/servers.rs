@@ -44,11 +44,7 @@ pub(crate) fn kvrocks(directory: &Path, port: u16) -> Server {
 }
 
 pub(crate) fn program() -> std::ffi::OsString {
-    // The second is its name up to 0.4.0.
-    ["MEASURED_PROGRAM", "BARS_PROGRAM"]
-        .into_iter()
-        .find_map(std::env::var_os)
-        .unwrap_or(env!("CARGO_BIN_EXE_dotted").into())
+    std::env::var_os("MEASURED_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into())
 }
 
 pub(crate) fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {

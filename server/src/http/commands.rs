@@ -1,35 +1,37 @@
 //! Executes the commands of an HTTP request in order, on a session of their own.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use replica::ByteString;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::command::rounds::Caller;
-use crate::command::timing::Timing;
-use crate::command::{authorize, dispatch};
+use crate::base::budget::Budget;
+use crate::base::resp::{Protocol, Reply};
+use crate::base::telemetry::execution;
+use crate::cluster::slots::transit::Pass;
 use crate::http::login::Login;
 use crate::http::problem::{Problem, refused};
-use crate::node::Node;
-use crate::node::budget::Budget;
-use crate::node::slot_moves::Pass;
-use crate::request::arguments::Arguments;
-use crate::request::excerpt::excerpt;
-use crate::request::flow::Step;
-use crate::request::session::Session;
-use crate::resp::{Protocol, Reply};
-use crate::telemetry::execution;
+use crate::pipeline::Host;
+use crate::pipeline::arguments::Arguments;
+use crate::pipeline::dispatch::{self, authorize};
+use crate::pipeline::excerpt::excerpt;
+use crate::pipeline::requests::rounds::Caller;
+use crate::pipeline::session::Session;
+use crate::pipeline::step::Step;
+use crate::pipeline::timing::Timing;
+use crate::pubsub;
 
 /// The capacity of the request queue.
 const QUEUE_CALLS: usize = 1_024;
 
 /// A command: its name and its arguments.
-pub(super) type Argv = Vec<ByteString>;
+pub(crate) type Argv = Vec<ByteString>;
 
 /// Builds a command from its name and arguments.
-pub(super) fn argv<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Argv {
+pub(crate) fn argv<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Argv {
     words.into_iter().map(|word| ByteString::from(word.as_ref())).collect()
 }
 
@@ -46,11 +48,11 @@ struct Call {
 
 /// A handle through which any task can submit commands.
 #[derive(Clone)]
-pub(super) struct Commands(Sender<Call>);
+pub(crate) struct Commands(Sender<Call>);
 
 impl Commands {
     /// Starts executing submitted commands on this thread.
-    pub(super) fn start(node: &Arc<Node>) -> Self {
+    pub(crate) fn start(node: &Arc<Host>) -> Self {
         let (calls, mut queue) = channel::<Call>(QUEUE_CALLS);
         let node = Arc::clone(node);
         tokio::task::spawn_local(async move {
@@ -78,7 +80,7 @@ impl Commands {
     }
 
     /// Returns the request's user if it may run this command. Guards routes that reveal as much as the command does.
-    pub(super) fn check(&self, command: &Argv) -> Result<Login, Problem> {
+    pub(crate) fn check(&self, command: &Argv) -> Result<Login, Problem> {
         let login = LOGIN.try_with(Login::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
         match authorize::check_for_http(&login.user, command) {
             Err(Reply::Error(why)) => Err(refused(&why)),
@@ -87,7 +89,7 @@ impl Commands {
     }
 
     /// Executes one command.
-    pub(super) async fn run(&self, command: Argv) -> Reply {
+    pub(crate) async fn run(&self, command: Argv) -> Reply {
         self.run_all(vec![command]).await.pop().unwrap_or_else(|| Reply::error("ERR no reply"))
     }
 }
@@ -95,7 +97,7 @@ impl Commands {
 async fn execute(
     login: Login,
     commands: Vec<Argv>,
-    node: &Arc<Node>,
+    node: &Arc<Host>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Vec<Reply> {
     if !login.is_current(&node.acl) {
@@ -132,8 +134,8 @@ async fn execute(
             break;
         }
     }
-    node.pubsub.forget(session.id);
-    node.monitors.forget(session.id);
+    pubsub::state(node).channels.forget(session.id);
+    pubsub::state(node).monitors.forget(session.id);
     if session.has_chosen()
         && let Some(last) = replies.last_mut().filter(|last| !last.is_error())
     {
@@ -146,7 +148,7 @@ async fn execute(
 async fn run_steps(
     step: Step,
     pass: Option<Pass>,
-    node: &Arc<Node>,
+    node: &Arc<Host>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Reply {
     let disconnected = std::pin::pin!(caller.closed());

@@ -18,9 +18,9 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use crate::config::MAX_VALUE_BYTES;
+use crate::base::config::MAX_VALUE_BYTES;
 use crate::http::problem::{Problem, problem};
-use crate::http::{App, sync};
+use crate::http::{App, SYNC_PATH};
 
 /// The maximum number of concurrent requests. Each may hold a value of the maximum size.
 const MAX_REQUESTS: usize = 256;
@@ -34,7 +34,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The permits for requests, streams and body memory.
 #[derive(Clone)]
-pub(super) struct ConcurrencyLimit {
+pub(crate) struct ConcurrencyLimit {
     requests: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     body_chunks: Arc<Semaphore>,
@@ -50,8 +50,8 @@ impl Default for ConcurrencyLimit {
     }
 }
 
-pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -> Result<Response, Problem> {
-    if ["/health", "/ready", sync::PATH].contains(&request.uri().path()) {
+pub(crate) async fn wait(State(app): State<App>, request: Request, next: Next) -> Result<Response, Problem> {
+    if ["/health", "/ready", SYNC_PATH].contains(&request.uri().path()) {
         return Ok(next.run(request).await);
     }
     let (head, body) = request.into_parts();

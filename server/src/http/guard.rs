@@ -13,17 +13,17 @@ use base64::engine::general_purpose::STANDARD;
 use super::commands::LOGIN;
 use super::login::Login;
 use super::problem::{Problem, problem};
-use super::{Accepted, App, headers, sync};
-use crate::acl::LogContext;
-use crate::config::MAX_VALUE_BYTES;
-use crate::net::browser::{is_cross_site, is_forwarded};
-use crate::node::Node;
-use crate::node::drain::Stage;
+use crate::access::LogContext;
+use crate::base::config::MAX_VALUE_BYTES;
+use crate::base::drain::Stage;
+use crate::base::net::browser::{is_cross_site, is_forwarded};
+use crate::http::{Accepted, App, SYNC_PATH, headers};
+use crate::pipeline::Host;
 
 /// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(crate) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
     let mut response = serve(app, request, next).await.into_response();
     headers::add_defaults(response.headers_mut());
     response
@@ -31,7 +31,7 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
 
 async fn serve(app: App, request: Request, next: Next) -> Result<Response, Problem> {
     // Devices have tokens of their own.
-    if request.uri().path() == sync::PATH {
+    if request.uri().path() == SYNC_PATH {
         let options = &app.node.options.sync;
         // Otherwise a proxy to this port would work for devices, and nobody would notice that it opens all keys.
         if options.sync_keys.is_some() && options.sync_listen.is_some() && app.node.acl.is_open() {
@@ -88,7 +88,7 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
 }
 
 /// Waits while the node starts or resumes, because a user may have been removed in its absence.
-async fn wait_for_current_users(node: &Arc<Node>) -> Result<(), Problem> {
+async fn wait_for_current_users(node: &Arc<Host>) -> Result<(), Problem> {
     let mut has_started = node.membership.has_started.subscribe();
     tokio::select! {
         biased;

@@ -6,10 +6,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use super::problem::{Problem, bad_request, problem};
 
 /// Carries the causal context of a read or a write.
-pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-dotted-context");
+pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("x-dotted-context");
 
 /// Refuses the headers that the route does not honour. Only `/kv/<key>` has entity tags.
-pub(super) fn check(method: &Method, path: &str, headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check(method: &Method, path: &str, headers: &HeaderMap) -> Result<(), Problem> {
     let has_tags = path.starts_with("/kv/");
     let is_read = [Method::GET, Method::HEAD].contains(method);
     for (name, value) in headers {
@@ -62,7 +62,7 @@ pub(super) fn add_defaults(headers: &mut HeaderMap) {
 
 /// Returns whether a conditional header names the current context or `*`, or `None` if the header is absent. `If-Match`
 /// compares strongly, so a weak tag matches in `If-None-Match` only.
-pub(super) fn matches_etag(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
+pub(crate) fn matches_etag(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
     let is_current = |tag: &str| {
         let tag = if name == header::IF_NONE_MATCH { tag.trim_start_matches("W/") } else { tag };
         tag == "*" || tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')) == Some(context)
@@ -71,7 +71,7 @@ pub(super) fn matches_etag(headers: &HeaderMap, name: &HeaderName, context: &str
 }
 
 /// Returns the items of a header that is a list.
-pub(super) fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+pub(crate) fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }

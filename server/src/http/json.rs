@@ -4,14 +4,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-pub(super) use crate::json_bytes::text;
-use crate::resp::Reply;
+pub(crate) use crate::base::json_bytes::text;
+use crate::base::resp::Reply;
 
 /// 2^53. Above it a double cannot represent every integer, so parsing may have lost digits.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
 /// Returns the bytes of a string, a number or `{"base64": ..}`. Returns `None` for other values and inexact numbers.
-pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
+pub(crate) fn bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.clone().into_bytes()),
         Value::Number(number) if number.is_f64() && number.as_f64().is_none_or(|it| it.abs() >= MAX_EXACT) => None,
@@ -22,7 +22,7 @@ pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
 }
 
 /// Converts a reply to JSON.
-pub(super) fn of(reply: &Reply) -> Value {
+pub(crate) fn of(reply: &Reply) -> Value {
     match reply {
         Reply::Simple(line) => Value::from(line.as_ref()),
         Reply::Error(line) => {
@@ -60,7 +60,7 @@ fn list(pairs: &[(Reply, Reply)]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::{bytes, of, text};
-    use crate::resp::Reply;
+    use crate::base::resp::Reply;
     use serde_json::json;
 
     #[test]

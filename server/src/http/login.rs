@@ -9,18 +9,18 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use crate::acl::{Acl, User};
-use crate::command::authorize::{REVOKED, check_for_http};
+use crate::access::{Acl, User};
+use crate::base::resp::Reply;
 use crate::http::commands::Argv;
 use crate::http::json;
-use crate::resp::Reply;
+use crate::pipeline::dispatch::authorize::{REVOKED, check_for_http};
 
 const KEEP_ALIVE_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
-pub(super) struct Login {
-    pub(super) user: Arc<User>,
-    pub(super) password: Option<Vec<u8>>,
+pub(crate) struct Login {
+    pub(crate) user: Arc<User>,
+    pub(crate) password: Option<Vec<u8>>,
     /// The address from which the request came.
     pub(super) address: String,
 }
@@ -32,7 +32,7 @@ fn accepts(user: &User, password: Option<&[u8]>) -> bool {
 
 impl Login {
     /// Returns whether a new request with these credentials would be let in. A request may take minutes to send its body.
-    pub(super) fn is_current(&self, acl: &Acl) -> bool {
+    pub(crate) fn is_current(&self, acl: &Acl) -> bool {
         let exists = acl.user(self.user.name()).is_some_and(|user| Arc::ptr_eq(&user, &self.user));
         exists && accepts(&self.user, self.password.as_deref())
     }
@@ -44,7 +44,7 @@ impl Login {
     }
 
     /// Responds with server-sent events, for as long as the user may run the command that they stand for.
-    pub(super) fn stream(&self, command: Argv, events: BoxStream<'static, Event>) -> Response {
+    pub(crate) fn stream(&self, command: Argv, events: BoxStream<'static, Event>) -> Response {
         let state = Some((events, self.revocation(command).boxed()));
         let events = unfold(state, async |state| {
             let (mut events, mut revocation) = state?;
@@ -60,6 +60,6 @@ impl Login {
     }
 }
 
-pub(super) fn problem_event(why: &Reply) -> Event {
+pub(crate) fn problem_event(why: &Reply) -> Event {
     Event::default().event("problem").data(json::of(why).to_string())
 }

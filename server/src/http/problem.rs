@@ -5,11 +5,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-use crate::resp::Reply;
+use crate::base::resp::Reply;
 
 /// An error response.
 #[derive(Debug)]
-pub(super) struct Problem {
+pub(crate) struct Problem {
     status: StatusCode,
     code: String,
     message: String,
@@ -21,26 +21,26 @@ impl IntoResponse for Problem {
     }
 }
 
-pub(super) fn problem(status: StatusCode, code: &str, message: &str) -> Problem {
+pub(crate) fn problem(status: StatusCode, code: &str, message: &str) -> Problem {
     Problem { status, code: code.to_owned(), message: message.to_owned() }
 }
 
 /// Returns a 400 error.
-pub(super) fn bad_request(message: &str) -> Problem {
+pub(crate) fn bad_request(message: &str) -> Problem {
     problem(StatusCode::BAD_REQUEST, "ERR", message)
 }
 
-pub(super) fn not_found() -> Problem {
+pub(crate) fn not_found() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such key")
 }
 
 /// Returns the reply, or the problem that it reports.
-pub(super) fn unless_error(reply: Reply) -> Result<Reply, Problem> {
+pub(crate) fn unless_error(reply: Reply) -> Result<Reply, Problem> {
     if let Reply::Error(why) = &reply { Err(refused(why)) } else { Ok(reply) }
 }
 
 /// Converts a command's error reply.
-pub(super) fn refused(text: &str) -> Problem {
+pub(crate) fn refused(text: &str) -> Problem {
     let (code, message) = text.split_once(' ').unwrap_or((text, ""));
     let status = match code {
         "NOPERM" => StatusCode::FORBIDDEN,
@@ -54,14 +54,14 @@ pub(super) fn refused(text: &str) -> Problem {
     problem(status, code, message)
 }
 
-pub(super) async fn route_not_found() -> Problem {
+pub(crate) async fn route_not_found() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such route: see /openapi.json")
 }
 
-pub(super) async fn method_not_supported() -> Problem {
+pub(crate) async fn method_not_supported() -> Problem {
     problem(StatusCode::METHOD_NOT_ALLOWED, "ERR", "method not allowed on this route: see /openapi.json")
 }
 
-pub(super) async fn only_for_devices() -> Problem {
+pub(crate) async fn only_for_devices() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such route: this listener serves devices at /sync")
 }

@@ -11,11 +11,11 @@ use serde_json::{Map, Value, json};
 use super::App;
 use super::commands::{Argv, argv};
 use super::json;
-use super::keys::{QueryOptions, key_in};
 use super::problem::{Problem, bad_request, not_found, problem, refused, unless_error};
-use crate::resp::Reply;
+use crate::base::resp::Reply;
+use crate::http::query::{QueryOptions, key_in};
 
-pub(super) async fn read(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
+pub(crate) async fn read(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let options = QueryOptions::only_quorums(&uri)?;
     let key = key_in(&uri, "/types/");
     let run = |command: Argv| app.commands.run(options.wrap(command));
@@ -51,7 +51,7 @@ pub(super) async fn read(State(app): State<App>, uri: Uri) -> Result<Response, P
 /// The changes to one key, applied in one transaction.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Change {
+pub(crate) struct Change {
     /// The amount to add to a counter.
     increment: Option<Value>,
     /// Members to add to a set.
@@ -152,7 +152,7 @@ fn body_of<T>(body: Body<T>) -> Result<T, Problem> {
 }
 
 /// Applies the changes as one transaction, and returns each command's reply.
-pub(super) async fn change(State(app): State<App>, uri: Uri, body: Body<Change>) -> Result<Response, Problem> {
+pub(crate) async fn change(State(app): State<App>, uri: Uri, body: Body<Change>) -> Result<Response, Problem> {
     let options = QueryOptions::only_quorums(&uri)?;
     let commands = body_of(body)?.commands(&key_in(&uri, "/types/"))?;
     check_argument_count(commands.iter().map(Vec::len).sum())?;
@@ -176,7 +176,7 @@ pub(super) async fn change(State(app): State<App>, uri: Uri, body: Body<Change>)
 }
 
 /// Executes any command, given as an array of its name and arguments.
-pub(super) async fn command(State(app): State<App>, uri: Uri, body: Body<Vec<Value>>) -> Result<Response, Problem> {
+pub(crate) async fn command(State(app): State<App>, uri: Uri, body: Body<Vec<Value>>) -> Result<Response, Problem> {
     let options = QueryOptions::only_quorums(&uri)?;
     let arguments: Option<Vec<Vec<u8>>> = body_of(body)?.iter().map(json::bytes).collect();
     check_argument_count(arguments.as_ref().map_or(0, Vec::len))?;

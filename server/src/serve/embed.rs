@@ -7,12 +7,12 @@ use replica::{
     Sweep, Write,
 };
 
-use crate::command::map_reduce::{Job, What};
-use crate::keyspace::slots::Footprint;
-use crate::keyspace::slots::rules::{ONLY_SLOT, keyslot};
-use crate::node::Node;
-use crate::request::call::{self, Call};
-use crate::resp::Reply;
+use crate::base::resp::Reply;
+use crate::cluster::slots::Footprint;
+use crate::cluster::slots::rules::{ONLY_SLOT, keyslot};
+use crate::pipeline::group::call::{self, Call};
+use crate::scripts::map_reduce::{Job, What, run_job};
+use crate::serve::node::Node;
 
 impl Node {
     /// Executes an application's command on this node's cluster.
@@ -44,18 +44,18 @@ impl Node {
     /// #[derive(clap::Parser)]
     /// struct Flags {
     ///     #[command(flatten)]
-    ///     serve: server::config::ServeOptions,
+    ///     serve: server::ServeOptions,
     /// }
     ///
     /// let flags = Flags::parse_from(["visits", "--in-memory", "--listen", "127.0.0.1:0"]);
-    /// let running = server::node::Node::start(flags.serve)?;
+    /// let running = server::Node::start(flags.serve)?;
     /// let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     /// let visit = || runtime.block_on(running.node.run(&Visits, "index".to_owned(), Quorum::default()));
     /// assert_eq!((visit(), visit()), (Some(1), Some(2)));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub async fn run<A: Application>(&self, application: &A, command: A::Command, quorum: Quorum) -> A::Reply {
-        let partition_of: fn(&[u8]) -> PartitionId = match self.slots.are_one() {
+        let partition_of: fn(&[u8]) -> PartitionId = match self.host.slots.are_one() {
             true => |_| PartitionId::of_slot(ONLY_SLOT),
             false => |key| PartitionId::of_slot(keyslot(key)),
         };
@@ -69,7 +69,7 @@ impl Node {
             };
             // Without a pass, the requests are refused.
             let _pass =
-                self.pass(&Footprint::Keys(requests.iter().map(|(_, it)| it.key.clone()).collect()), None).await;
+                self.host.pass(&Footprint::Keys(requests.iter().map(|(_, it)| it.key.clone()).collect()), None).await;
             // Send all requests before waiting for the first.
             let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.send_tagged(request))).collect();
             step = Step::Wait;
@@ -87,7 +87,7 @@ impl Node {
     ///
     /// use clap::Parser as _;
     /// use replica::{Answer, Application, Ask, Failure, Keys, Next, Operation, Procedures, Quorum, Read, Write};
-    /// use server::node::Node;
+    /// use server::Node;
     ///
     /// /// Reserves seats, first come first served.
     /// #[derive(Debug)]
@@ -129,7 +129,7 @@ impl Node {
     /// #[derive(clap::Parser)]
     /// struct Flags {
     ///     #[command(flatten)]
-    ///     serve: server::config::ServeOptions,
+    ///     serve: server::ServeOptions,
     /// }
     ///
     /// let flags = Flags::parse_from(["seats", "--in-memory", "--listen", "127.0.0.1:0"]);
@@ -161,8 +161,8 @@ impl Node {
     }
 
     async fn call_procedure(&self, key: &[u8], operation: Operation) -> Result<Vec<u8>, Failure> {
-        let _pass = self.pass(&Footprint::Keys(vec![key.to_vec()]), None).await;
-        match self.send_tagged(Request::new(self.slots.partition_of(key), key, operation)).await {
+        let _pass = self.host.pass(&Footprint::Keys(vec![key.to_vec()]), None).await;
+        match self.send_tagged(Request::new(self.host.slots.partition_of(key), key, operation)).await {
             Answer::Written(written) => Ok(written.said.0),
             Answer::Found(found) => Ok(found.said.0),
             Answer::Failed(why) => Err(why),
@@ -172,16 +172,17 @@ impl Node {
 
     /// Sends an application's request. Its calls are tagged, to distinguish them from the node's own commands.
     fn send_tagged(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
-        let has_rule = self.slots.version() > 0 || self.slots.known().rules().bucket_of(&request.key).is_some();
+        let has_rule =
+            self.host.slots.version() > 0 || self.host.slots.known().rules().bucket_of(&request.key).is_some();
         if has_rule && !request.key.is_empty() {
-            request.partition = self.slots.partition_of_stored(&request.key);
+            request.partition = self.host.slots.partition_of_stored(&request.key);
         }
         let mut is_call = false;
         if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut request.operation {
             *call = Call::Own(std::mem::take(call)).encode();
             is_call = true;
         }
-        let answer = self.ask(request);
+        let answer = self.host.ask(request);
         async move {
             let mut answer = answer.await;
             let reply = match &mut answer {
@@ -205,7 +206,7 @@ impl Node {
     ///
     /// use clap::Parser as _;
     /// use replica::{ByteString, CellId, CellKind, Failure, Keys, Mapped, Procedures, Read, Write};
-    /// use server::node::Node;
+    /// use server::Node;
     ///
     /// /// Counts words, with one key per word.
     /// #[derive(Debug)]
@@ -232,7 +233,7 @@ impl Node {
     /// #[derive(clap::Parser)]
     /// struct Flags {
     ///     #[command(flatten)]
-    ///     serve: server::config::ServeOptions,
+    ///     serve: server::ServeOptions,
     /// }
     ///
     /// let flags = Flags::parse_from(["words", "--in-memory", "--listen", "127.0.0.1:0"]);
@@ -257,7 +258,7 @@ impl Node {
         on_progress: impl FnMut(&Sweep),
     ) -> Result<Mapped, Failure> {
         let job = Job { pattern: None, what: What::Own(job.into()) };
-        let sweep = self.run_job(&job, replica::Namespace::default(), on_progress).await?;
+        let sweep = run_job(&self.host, &job, replica::Namespace::default(), on_progress).await?;
         Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 }

@@ -12,12 +12,13 @@ use client::{Client, Options};
 use replica::View;
 use tempfile::TempDir;
 
-use crate::config::ServeOptions;
-use crate::error::Error;
-use crate::http;
-use crate::net::address::Place;
-use crate::node::{Node, Running, faults};
-use crate::peer::fault::Faults;
+use crate::base::config::ServeOptions;
+use crate::base::error::Error;
+use crate::base::net::address::Place;
+use crate::cluster::faults;
+use crate::cluster::peer::fault::Faults;
+use crate::pipeline::Host;
+use crate::serve::node::{Node, Running};
 
 /// The directory, inside the data directory, with the application's copies of documents.
 const COPIES: &str = "documents";
@@ -25,7 +26,7 @@ const COPIES: &str = "documents";
 const START_WAIT: Duration = Duration::from_secs(3);
 const ISOLATION_WAIT: Duration = Duration::from_secs(30);
 
-fn wait_for_members(node: &Node, limit: Duration) {
+fn wait_for_members(node: &Host, limit: Duration) {
     // A node that is still joining knows only itself.
     let (began, least) = (Instant::now(), 1 + usize::from(node.options.join.is_some()));
     let is_whole =
@@ -116,12 +117,12 @@ impl Builder {
     pub fn start(self) -> Result<Embedded, Error> {
         let Running { node, client_address } = Node::start(self.0?)?;
         let node = Owned(Some(node));
-        wait_for_members(node.get(), START_WAIT);
-        let options = &node.get().options;
+        wait_for_members(&node.get().host, START_WAIT);
+        let options = &node.get().host.options;
         let failed = |why: io::Error| Error::Directory(options.data.join(COPIES), why);
         let temporary = options.is_in_memory().then(tempfile::tempdir).transpose().map_err(failed)?;
         let directory = temporary.as_ref().map_or_else(|| options.data.join(COPIES), |it| it.path().to_owned());
-        let connect = http::serve_local_devices(node.get())?;
+        let connect = crate::documents::sync::serve_local_devices(&node.get().host)?;
         let client = Client::open(directory, Options::in_process(connect)).map_err(failed)?;
         Ok(Embedded { client, node, client_address, _temporary: temporary })
     }
@@ -205,13 +206,13 @@ impl Embedded {
     /// Returns the address that other nodes [join](Builder::join).
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
-        self.node().peer_address()
+        self.node().host.peer_address()
     }
 
     /// Returns the names of the members that it can reach, with its own.
     #[must_use]
     pub fn reachable(&self) -> Vec<String> {
-        let view = self.node().view();
+        let view = self.node().host.view();
         view.alive.iter().map(|member| view.name(*member)).collect()
     }
 
@@ -220,14 +221,14 @@ impl Embedded {
     /// # Panics
     /// Without [`Builder::faults`], which every node needs.
     pub fn set_isolated(&self, is_isolated: bool) {
-        let node = self.node();
+        let node = &self.node().host;
         assert!(node.options.faults, "a node can be isolated only if it was built with `faults()`");
         if is_isolated {
             // A member that has not heard of this node would take neither the fault nor its end.
             wait_for_members(node, ISOLATION_WAIT);
         }
         let cut = is_isolated.then_some(node.id).into_iter().collect();
-        let change = faults::set_faults(Arc::clone(node), Faults { cut, ..Faults::default() });
+        let change = faults::set_faults(node.handle(), Faults { cut, ..Faults::default() });
         if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() {
             runtime.block_on(change);
         }

@@ -7,27 +7,28 @@ use replica::{Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::{Placement, ServeOptions};
-use crate::error::Error;
-use crate::keyspace::slots::default_slot::{self, Policy};
-use crate::keyspace::slots::legacy::{self, BucketSlot};
-use crate::keyspace::slots::protocol;
-use crate::keyspace::token;
-use crate::node::membership::{Join, REDIS_SKETCHES};
-use crate::node::{Node, notify};
-use crate::runtime::discover;
-use crate::serve::recovery::Opened;
+use crate::base::config::{Placement, ServeOptions};
+use crate::base::error::Error;
+use crate::cluster::discover;
+use crate::cluster::membership::{Join, REDIS_SKETCHES};
+use crate::cluster::slots::default_slot::{self, Policy};
+use crate::cluster::slots::{legacy, protocol};
+use crate::conflicts::token;
+use crate::moves;
+use crate::pipeline::Host;
+use crate::pubsub::notify;
 use crate::serve::sockets::Addresses;
 use crate::storage::disk;
 use crate::storage::identity::Identity;
 use crate::storage::node_file::NodeFile;
+use crate::storage::recovery::Opened;
 
 /// The membership that a node starts with.
 pub(super) struct Restored {
-    pub(super) cluster: Cluster,
-    pub(super) has_one_slot: bool,
+    pub(crate) cluster: Cluster,
+    pub(crate) has_one_slot: bool,
     /// The previous incarnation's advertised address, if it differs.
-    pub(super) moved_from: Option<SocketAddr>,
+    pub(crate) moved_from: Option<SocketAddr>,
 }
 
 fn knows_no_peer(members: Option<&Members>) -> bool {
@@ -38,7 +39,7 @@ fn had_one_slot(opened: &Opened) -> bool {
     opened.node_file.as_ref().is_some_and(NodeFile::has_one_slot)
 }
 
-pub(super) fn has_keys(options: &ServeOptions, opened: &Opened) -> Result<bool, Error> {
+pub(crate) fn has_keys(options: &ServeOptions, opened: &Opened) -> Result<bool, Error> {
     disk::has_keys(opened.records.as_ref()).map_err(|why| Error::of_records(&options.data, why))
 }
 
@@ -76,12 +77,13 @@ pub(super) fn join_of(options: &ServeOptions, opened: &Opened, peer_address: Soc
     Ok(Join {
         is_first,
         brought_keys_in_one_slot: (is_first && brings_keys).then_some(had_one_slot(opened)),
-        had_slot_rules: BucketSlot::all(&opened.decisions).next().is_some() || kept_slot_rules(opened).is_some(),
+        had_slot_rules: legacy::one_slot_buckets(&opened.decisions).next().is_some()
+            || kept_slot_rules(opened).is_some(),
     })
 }
 
 /// Creates the membership state machine. `name` is that of `--name`.
-pub(super) fn restore(
+pub(crate) fn restore(
     options: &ServeOptions,
     has_application: bool,
     opened: &Opened,
@@ -202,7 +204,7 @@ fn configured(
 }
 
 /// Makes an empty node that has yet to join the first member of a new cluster, as if it had started without seeds.
-pub(super) fn found_cluster(node: &Arc<Node>) -> Result<(), Error> {
+pub(super) fn found_cluster(node: &Arc<Host>) -> Result<(), Error> {
     assert!(node.is_yet_to_join(), "a member founds no cluster");
     let options = &node.options;
     let own = node.view().members.nodes[&node.id].clone();
@@ -211,7 +213,7 @@ pub(super) fn found_cluster(node: &Arc<Node>) -> Result<(), Error> {
     let founder = Actor { node: node.id, incarnation: node.incarnation() };
     decide_as_founder(&mut decisions, founder, options.one_slot, true);
     if !options.one_slot {
-        choose_slot_policy(&mut decisions, founder, options, !node.slot_moves.strays.has_application);
+        choose_slot_policy(&mut decisions, founder, options, !moves::state(node).strays.has_application);
     }
     let founded = Cluster::new(node.id, own, None, options.replicas).with_decisions(decisions);
     let founded = configured(founded, options, node.peer_address(), true)?;

@@ -19,17 +19,20 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use crate::acl::Load;
-use crate::error::Error;
-use crate::net::tls::Duplex;
-use crate::node::Node;
-use crate::node::drain::{Drain, Stage};
-use crate::node::mailbox::ToWorker;
-use crate::node::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions};
-use crate::node::shards::AbortOnPanic;
-use crate::os::file_limit;
-use crate::runtime::seeds::{self, Found};
-use crate::runtime::{dial, discover, listen, rejoin};
+use crate::access::Load;
+use crate::admin::settings::change::impossible_quorum;
+use crate::admin::users::apply_own_users;
+use crate::backup;
+use crate::base::drain::Stage;
+use crate::base::error::Error;
+use crate::base::net::tls::Duplex;
+use crate::base::os::file_limit;
+use crate::cluster::mailbox::ToWorker;
+use crate::cluster::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions};
+use crate::cluster::seeds::{self, Found};
+use crate::cluster::{dial, discover, listen, rejoin};
+use crate::pipeline::Host;
+use crate::pipeline::worker::shards::AbortOnPanic;
 use crate::serve::{membership, tasks};
 
 /// The error for a remote client when no password is set.
@@ -61,7 +64,7 @@ pub(crate) struct Network {
 }
 
 /// Starts the thread, and returns once the node has found its cluster.
-pub(crate) fn start_thread(node: &Arc<Node>, network: Network) -> Result<(), Error> {
+pub(crate) fn start_thread(node: &Arc<Host>, network: Network) -> Result<(), Error> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
     let (started, start) = mpsc::channel();
     let own = Arc::clone(node);
@@ -84,14 +87,14 @@ pub(crate) fn start_thread(node: &Arc<Node>, network: Network) -> Result<(), Err
     start.recv().unwrap_or(Ok(()))
 }
 
-async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
+async fn start_tasks(node: &Arc<Host>, network: Network) -> Result<(), Error> {
     let Network { clients, unix, peers, link_requests, moved_from } = network;
     let tcp = |(listener, uses_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Listener::Tcp(it, uses_tls));
     let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Listener::Unix));
     let listeners: Vec<Listener> =
         clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
-    tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
+    tokio::task::spawn_local(listen::accept(peers, node.handle()));
     // The others would admit it by the members' key, and it would serve their keys to anybody.
     if node.acl.has_lost_its_password() && node.view().members.current().count() > 1 {
         let why = "this member had a password at its last start: give it again, or remove it on purpose with an ACL file that has \
@@ -100,9 +103,9 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
     }
     // No link opens before this, because a link makes the node a member at its new address.
     rejoin::check_seeds(node, moved_from).await?;
-    tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
+    tokio::task::spawn_local(dial::keep_links(link_requests, node.handle()));
     tasks::start_on_network(node);
-    tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
+    tokio::task::spawn_local(discover::find_silent_members(node.handle(), moved_from));
     if node.options.join.is_some() {
         join(node).await?;
     }
@@ -110,11 +113,11 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
     tokio::task::spawn_local(async move {
         wait_for_contact(&node).await;
         wait_for_decisions(&node).await;
-        apply_own_users(&node).await;
-        if let Some(why) = node.impossible_quorum(node.view().members.replicas()) {
+        apply_users_of_flags(&node).await;
+        if let Some(why) = impossible_quorum(&node, node.view().members.replicas()) {
             tracing::error!("{why}");
         }
-        while node.is_loading.load(Ordering::Relaxed) {
+        while backup::state(&node).is_loading.load(Ordering::Relaxed) {
             tokio::time::sleep(CONTACT_POLL_TIME).await;
         }
         let files = file_limit::for_clients();
@@ -133,8 +136,8 @@ async fn start_tasks(node: &Arc<Node>, network: Network) -> Result<(), Error> {
 }
 
 /// Applies a new `--requirepass` or ACL file before any client is served.
-async fn apply_own_users(node: &Arc<Node>) {
-    if let Err(why) = node.apply_own_users(Load::Changes) {
+async fn apply_users_of_flags(node: &Arc<Host>) {
+    if let Err(why) = apply_own_users(node, Load::Changes) {
         tracing::error!("cannot apply the new --requirepass or ACL file: {why}");
         std::process::exit(1);
     }
@@ -149,7 +152,7 @@ async fn apply_own_users(node: &Arc<Node>) {
 
 /// Finds a node at one of the `--join` addresses. An existing member does not need it: other members may return first, or the
 /// address may now be its own.
-async fn join(node: &Arc<Node>) -> Result<(), Error> {
+async fn join(node: &Arc<Host>) -> Result<(), Error> {
     let peers_alive = async {
         while node.is_yet_to_join() || node.view().alive.len() < 2 {
             tokio::time::sleep(CONTACT_POLL_TIME).await;
@@ -181,8 +184,8 @@ async fn join(node: &Arc<Node>) -> Result<(), Error> {
 }
 
 /// Accepts clients until shutdown, then closes the port.
-async fn accept_until_drained(port: Listener, node: Arc<Node>) {
-    let _guard = Drain::listener_guard(&node); // longer than the listener
+async fn accept_until_drained(port: Listener, node: Arc<Host>) {
+    let _guard = node.drain.listener_guard(); // longer than the listener
     tokio::select! {
         () = accept(&port, Arc::clone(&node)) => {}
         () = node.drain.reached(Stage::Closing) => {}
@@ -217,7 +220,7 @@ async fn send_and_close(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<
 }
 
 /// Assigns connections to the workers round-robin.
-async fn accept(port: &Listener, node: Arc<Node>) {
+async fn accept(port: &Listener, node: Arc<Host>) {
     let files = file_limit::for_clients();
     let acquire = |from: &dyn std::fmt::Display| {
         let permit = node.clients.try_permit(node.config.max_clients.get().min(files));

@@ -2,17 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::ServeOptions;
-use crate::error::Error;
-use crate::node::Node;
-use crate::os::files;
+use crate::base::config::ServeOptions;
+use crate::base::error::Error;
+use crate::base::os::files;
+use crate::pipeline::Host;
 use crate::tools::own;
 
 /// The file that exists in the data directory from before a load until after it.
 const MARKER: &str = "loading-redis-data";
 
 /// A load that must be done.
-pub(super) struct Load {
+pub(crate) struct Load {
     /// The RDB file. Without one, what an interrupted load has left is only removed.
     file: Option<PathBuf>,
     marker: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(super) fn plan(options: &ServeOptions, is_new: bool) -> Result<Option<Load>,
 }
 
 impl Load {
-    pub(super) fn run(self, node: &Node) -> Result<(), Error> {
+    pub(crate) fn run(self, node: &Host) -> Result<(), Error> {
         let name = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
         match own::load(node, self.file.as_deref()) {
             Ok(keys) if self.file.is_some() => {

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::acl::Load;
-use crate::error::Error;
-use crate::node::Node;
-use crate::os::signals::Hangups;
+use crate::access::Load;
+use crate::admin::users::load_acl_file;
+use crate::base::error::Error;
+use crate::base::os::signals::Hangups;
+use crate::documents;
+use crate::pipeline::Host;
 
-fn reload(node: &Arc<Node>) {
+fn reload(node: &Arc<Host>) {
     match node.certificates.reload() {
         Ok(true) => tracing::info!("SIGHUP: reloaded the certificates"),
         Ok(false) if node.options.aclfile.is_none() && node.options.sync.sync_keys.is_none() => {
@@ -16,12 +18,12 @@ fn reload(node: &Arc<Node>) {
         Ok(false) => {}
         Err(why) => tracing::error!("SIGHUP: keeping the current certificates: {why}"),
     }
-    match node.options.aclfile.as_ref().map(|_| node.load_acl_file(Load::Changes)) {
+    match node.options.aclfile.as_ref().map(|_| load_acl_file(node, Load::Changes)) {
         Some(Ok(())) => tracing::info!("SIGHUP: reloaded the ACL file"),
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current users: {why}"),
         None => {}
     }
-    match node.options.sync.sync_keys.as_ref().map(|path| node.sync.tokens.keys.load(path)) {
+    match node.options.sync.sync_keys.as_ref().map(|path| documents::state(node).tokens.keys.load(path)) {
         Some(Ok(())) => tracing::info!("SIGHUP: reloaded the sync keys"),
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current sync keys: {why}"),
         None => {}
@@ -33,7 +35,7 @@ impl Hangups {
     ///
     /// # Errors
     /// [`Error::Thread`] if the thread cannot be started.
-    pub fn reload(mut self, node: Arc<Node>) -> Result<(), Error> {
+    pub(crate) fn reload(mut self, node: Arc<Host>) -> Result<(), Error> {
         let wait = move || {
             while self.runtime.block_on(self.signal.recv()).is_some() {
                 reload(&node);

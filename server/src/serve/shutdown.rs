@@ -4,17 +4,20 @@ use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use replica::{Capabilities, ClusterAction, Condition, Gossip, LAST_WORDS_MS};
+use replica::{ClusterAction, Condition, Gossip, LAST_WORDS_MS};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::node::Node;
-use crate::node::drain::Stage;
-use crate::node::mailbox::ToWorker;
-use crate::os::signals::Signals;
-use crate::os::systemd;
+use crate::base::drain::Stage;
+use crate::base::os::signals::Signals;
+use crate::base::os::systemd;
+use crate::cluster::mailbox::ToWorker;
+use crate::documents;
+use crate::pipeline::Host;
+use crate::serve::node::Node;
 use crate::storage::identity;
 
 impl Node {
@@ -26,49 +29,31 @@ impl Node {
                 () = signals.next() => {}
                 () = self.stop.notified() => {}
             }
-            systemd::stopping(self.options.drain_ms);
+            systemd::stopping(self.host.options.drain_ms);
             tokio::select! {
-                () = run(self) => {}
+                () = run(&self.host) => {}
                 () = signals.next() => {}
             }
-            self.store_all().await;
+            store_all(&self.host).await;
         });
-    }
-
-    /// Waits until the workers have stopped writing, and all that they have written is on disk.
-    async fn store_all(self: &Arc<Self>) {
-        self.disk.space.may_wait.store(false, Ordering::Relaxed);
-        let hand_over = |worker| {
-            let (done, handed_over) = oneshot::channel();
-            self.send_to_worker(worker, ToWorker::HandOver(done));
-            handed_over
-        };
-        futures_util::future::join_all((0..self.workers()).map(hand_over)).await;
-        self.sync.uploads.save();
-        // This write queues behind all pending ones, and is synced.
-        self.save_members();
-        self.disk.close();
-        if !self.options.is_in_memory() {
-            identity::wait_until_past(self.incarnation()).await;
-        }
     }
 
     /// Shuts the node down unless [`Self::wait_for_end`] has, and ends its threads. If this is its last handle, the data
     /// directory is free when it returns. It must not run within a runtime.
     pub(super) fn end(self: Arc<Self>) {
-        if *self.drain.stage.borrow() == Stage::Serving {
+        if *self.host.drain.stage.borrow() == Stage::Serving {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime.block_on(async {
-                    run(&self).await;
-                    self.store_all().await;
+                    run(&self.host).await;
+                    store_all(&self.host).await;
                 }),
                 Err(why) => tracing::error!("the node stops without a last sync of the disk: {why}"),
             }
         }
-        self.threads.stop();
-        self.storage.scrubs.start();
-        self.threads.join();
-        if let Some(node) = Arc::into_inner(self) {
+        self.host.threads.stop();
+        self.host.storage.scrubs.start();
+        self.host.threads.join();
+        if let Some(node) = Arc::into_inner(self).and_then(|node| Arc::into_inner(node.host)) {
             // The directory stays locked until the engine is closed.
             let (writer, lock) = (node.disk.take_thread(), node.storage._lock.as_ref().map(File::try_clone));
             drop(node);
@@ -88,7 +73,7 @@ const HANDOVER_TIME: Duration = Duration::from_secs(10);
 const LEAVE_NOTICES: u32 = 5;
 
 /// Stops serving clients and peers. Acknowledged writes may not be on disk yet.
-pub(crate) async fn run(node: &Arc<Node>) {
+pub(crate) async fn run(node: &Arc<Host>) {
     let began = Instant::now();
     let limit = Duration::from_millis(node.options.drain_ms);
     let open = || node.clients.count() + node.drain.http_connections.load(Ordering::Acquire);
@@ -111,7 +96,7 @@ pub(crate) async fn run(node: &Arc<Node>) {
     let has_handed_over = hand_over(node).await;
     stop_coordinating(node).await;
     node.drain.stage.send_replace(Stage::Leaving);
-    // Earlier releases confirm nothing, so they get several notices and some time.
+    // Members that have not confirmed the handover get several notices and some time.
     for _ in 0..LEAVE_NOTICES {
         if announce_leaving(node) || has_handed_over {
             return;
@@ -122,10 +107,7 @@ pub(crate) async fn run(node: &Arc<Node>) {
 }
 
 /// Steps aside, and waits until the other members have confirmed that. Returns whether they have.
-async fn hand_over(node: &Arc<Node>) -> bool {
-    if !node.peers.common_capabilities().has(Capabilities::HANDOVERS) {
-        return false;
-    }
+async fn hand_over(node: &Arc<Host>) -> bool {
     node.with_cluster(|cluster, now, out| cluster.set_condition(Some(Condition::Leaving), now, out));
     let confirmations = (0..node.workers()).map(|worker| {
         let (done, confirmed) = oneshot::channel();
@@ -140,7 +122,7 @@ async fn hand_over(node: &Arc<Node>) -> bool {
 }
 
 /// Has the workers forward all requests to the next owners, and briefly waits for those in flight.
-async fn stop_coordinating(node: &Node) {
+async fn stop_coordinating(node: &Host) {
     let stop = |worker| {
         let (done, stopped) = oneshot::channel();
         node.send_to_worker(worker, ToWorker::StopCoordinating(done));
@@ -155,7 +137,7 @@ async fn stop_coordinating(node: &Node) {
 }
 
 /// Tells the peers that this node no longer hears them. Returns whether it is alone.
-fn announce_leaving(node: &Arc<Node>) -> bool {
+fn announce_leaving(node: &Arc<Host>) -> bool {
     let mut is_alone = true;
     node.with_cluster(|cluster, _, out| {
         let members = &cluster.view().members;
@@ -165,4 +147,22 @@ fn announce_leaving(node: &Arc<Node>) -> bool {
         is_alone = cluster.view().alive.len() < 2;
     });
     is_alone
+}
+
+/// Waits until the workers have stopped writing, and all that they have written is on disk.
+async fn store_all(node: &Arc<Host>) {
+    node.disk.space.may_wait.store(false, Ordering::Relaxed);
+    let hand_over = |worker| {
+        let (done, handed_over) = oneshot::channel();
+        node.send_to_worker(worker, ToWorker::HandOver(done));
+        handed_over
+    };
+    futures_util::future::join_all((0..node.workers()).map(hand_over)).await;
+    documents::state(node).uploads.save();
+    // This write queues behind all pending ones, and is synced.
+    node.save_members();
+    node.disk.close();
+    if !node.options.is_in_memory() {
+        identity::wait_until_past(node.incarnation()).await;
+    }
 }

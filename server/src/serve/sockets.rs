@@ -9,11 +9,11 @@ use std::path::Path;
 
 use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
-use crate::config::ServeOptions;
-use crate::error::Error;
-use crate::http::Listener;
-use crate::net::address::Place;
-use crate::net::tls::Certificates;
+use crate::base::config::ServeOptions;
+use crate::base::error::Error;
+use crate::base::net::address::Place;
+use crate::base::net::tls::Certificates;
+use crate::serve::http::Listener;
 
 /// The distance of the peer port from the client port.
 const PEER_PORT_OFFSET: u16 = 10_000;
@@ -23,21 +23,21 @@ const LISTEN_BACKLOG: i32 = 1_024;
 /// A node's sockets.
 pub(super) struct Sockets {
     /// The listeners for clients, each with whether it takes TLS.
-    pub(super) clients: Vec<(TcpListener, bool)>,
+    pub(crate) clients: Vec<(TcpListener, bool)>,
     pub(super) unix: Option<UnixListener>,
-    pub(super) peers: TcpListener,
+    pub(crate) peers: TcpListener,
     pub(super) http: Vec<Listener<TcpListener>>,
-    pub(super) addresses: Addresses,
+    pub(crate) addresses: Addresses,
 }
 
 /// The addresses that a node has bound, and those that it tells others.
 #[derive(Clone, Copy)]
-pub(super) struct Addresses {
+pub(crate) struct Addresses {
     pub(super) client: SocketAddr,
-    pub(super) tls: Option<SocketAddr>,
+    pub(crate) tls: Option<SocketAddr>,
     pub(super) http: Option<SocketAddr>,
     pub(super) https: Option<SocketAddr>,
-    pub(super) sync: Option<SocketAddr>,
+    pub(crate) sync: Option<SocketAddr>,
     pub(super) advertised_client: SocketAddr,
     pub(super) advertised_peer: SocketAddr,
 }
@@ -80,7 +80,7 @@ impl Sockets {
     }
 
     /// Starts to listen on all sockets. Connections wait in the backlog until the workers run.
-    pub(super) fn listen(&mut self, options: &ServeOptions) -> Result<(), Error> {
+    pub(crate) fn listen(&mut self, options: &ServeOptions) -> Result<(), Error> {
         self.unix = options.unixsocket.as_deref().map(|path| bind_unix(path, options.unixsocketperm)).transpose()?;
         let clients = self.clients.iter().map(|(listener, _)| listener);
         for socket in clients.chain([&self.peers]).chain(self.http.iter().map(|http| &http.listener)) {

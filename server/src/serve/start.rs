@@ -1,64 +1,50 @@
 //! Node start-up: binds the ports, opens the records, establishes identity and membership, and starts the threads.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+pub(crate) mod simulated;
 
-use replica::{NoProcedures, Procedures, ReadBudget};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+use replica::{Incarnation, NoProcedures, Procedures};
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
 
-use crate::acl::Acl;
-use crate::acl::tokens::Verifier;
-use crate::clients::notifications::Notifications;
-use crate::command::dispatch;
-use crate::config::{Config, ServeOptions, check_label};
-use crate::error::Error;
-use crate::http;
-use crate::keyspace::cursors::Cursors;
-use crate::keyspace::slots::Slots;
-use crate::net::tls::Certificates;
-use crate::node::active_workers::ActiveWorkers;
-use crate::node::activity::Activity;
-use crate::node::mailbox::ToWorker;
-use crate::node::membership::Membership;
-use crate::node::memory::Memory;
-use crate::node::settings::change::check_quorum;
-use crate::node::shards::{AbortOnPanic, Shards};
-use crate::node::slot_moves::SlotMoves;
-use crate::node::snapshots::Snapshots;
-use crate::node::{DeviceSync, Node, Running, Storage, WorkerHandle};
-use crate::peer::Peers;
-use crate::runtime::connection;
-use crate::runtime::worker::event_loop;
+use crate::access::Acl;
+use crate::access::tokens::Verifier;
+use crate::admin::settings::change::check_quorum;
+use crate::admin::settings::differences::declare_settings;
+use crate::admin::settings::keep_initial_settings;
+use crate::base::BaseState;
+use crate::base::config::storage::Durability;
+use crate::base::config::{ServeOptions, check_label};
+use crate::base::error::Error;
+use crate::cluster::ClusterState;
+use crate::cluster::mailbox::{ToWorker, WorkerHandle};
+use crate::cluster::membership::Membership;
+use crate::cluster::peer::Peers;
+use crate::cluster::slots::Slots;
+use crate::pipeline::Host;
+use crate::pipeline::worker::event_loop;
+use crate::pipeline::worker::shards::{AbortOnPanic, Shards};
+use crate::serve::http::start;
 use crate::serve::membership::{self, Restored};
 use crate::serve::network::{self, Network};
-use crate::serve::recovery::{self, Opened};
+use crate::serve::node::{Node, Running};
+use crate::serve::rooms::States;
 use crate::serve::sockets::{Addresses, Sockets};
-use crate::serve::{redis_data, tasks};
-use crate::storage::compaction::LiveBytes;
-use crate::storage::disk::{Disk, Durability};
-use crate::storage::identity::{self, Identity};
+use crate::serve::{accept, redis_data, table, tasks};
+use crate::storage::disk::Disk;
 use crate::storage::losses::Losses;
-use crate::storage::scrub::Scrubs;
+use crate::storage::recovery::{self, Opened};
 use crate::storage::space::Space;
-use crate::storage::uploads::Uploads;
+use crate::storage::{StorageState, identity};
+use crate::{admin, backup, documents, moves, types};
 
 /// The stack of each thread that executes commands. In a build without optimization, the most deeply nested JSON of a script
 /// overflows the default.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
-
-impl Acl {
-    /// Creates the users from the flags: `default`, with `--requirepass` if given, and those in `--aclfile`.
-    ///
-    /// # Errors
-    /// [`Error::Acl`] with the invalid line; [`Error::Setting`] if the file needs no password although one is given.
-    pub fn new(options: &ServeOptions) -> Result<Self, Error> {
-        dispatch::install();
-        Self::open(options)
-    }
-}
 
 impl Node {
     /// Starts a node and returns once it accepts connections.
@@ -82,7 +68,8 @@ impl Node {
         let options = options.resolved()?;
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
-        let acl = Acl::new(&options)?;
+        table::install();
+        let acl = Acl::open(&options)?;
         let tokens = Verifier::new(&options.sync, (!options.is_in_memory()).then_some(&options.data))?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         // The ports come before the records, so that a wrong address fails at once and changes nothing.
@@ -108,162 +95,112 @@ impl Node {
         }
 
         let (links, link_requests) = unbounded_channel();
-        let parts = Parts {
-            identity: opened.identity,
-            acl,
+        let storage = StorageState::new(
+            BaseState::new(opened.identity.node, options, certificates, workers),
             disk,
-            certificates,
-            peers: Peers::new(opened.identity.node, links, Duration::from_millis(options.zone_delay_ms)),
+            opened.node_file,
+            losses,
+            lock,
+            workers,
+        );
+        let parts = Parts {
+            peers: Peers::new(storage.id, links, Duration::from_millis(storage.options.zone_delay_ms)),
+            storage,
+            acl,
             membership: Membership::new(cluster, opened.identity.incarnation, join),
-            storage: Storage {
-                node_file: opened.node_file,
-                losses,
-                scrubs: Scrubs::new(workers),
-                live_bytes: LiveBytes::new(workers),
-                table_bytes: AtomicU64::new(0),
-                space_is_low: Default::default(),
-                _lock: lock,
-            },
+            incarnation: opened.identity.incarnation,
             slots: Slots::new(has_one_slot),
             tokens,
             inboxes,
+            application,
         };
-        let node = Arc::new(Self::assemble(options, application, parts, sockets.addresses));
-        node.is_loading.store(load.is_some(), Ordering::Relaxed);
-        node.initialize();
+        let node = assemble(parts, sockets.addresses);
+        backup::state(&node).is_loading.store(load.is_some(), Ordering::Relaxed);
+        initialize(&node);
         tasks::start_threads(&node, opened.needs_bootstrap)?;
         let Sockets { clients, unix, peers, http, addresses } = sockets;
-        http::start(&node, http)?;
+        start(&node, http)?;
         // The workers come first: a node that answers its peers gets their requests.
         start_workers(&node, receivers)?;
         network::start_thread(&node, Network { clients, unix, peers, link_requests, moved_from })?;
         load.map_or(Ok(()), |load| load.run(&node))?;
-        node.is_loading.store(false, Ordering::Relaxed);
+        backup::state(&node).is_loading.store(false, Ordering::Relaxed);
+        let node = Arc::new(Self { stop: Arc::clone(&node.stop), http_address: addresses.http, host: node });
         Ok(Running { node, client_address: addresses.client })
-    }
-
-    fn assemble(
-        options: ServeOptions,
-        application: Option<Arc<dyn Procedures>>,
-        parts: Parts,
-        addresses: Addresses,
-    ) -> Self {
-        let Parts { identity, acl, disk, certificates, peers, membership, storage, slots, tokens, inboxes } = parts;
-        let read_budget = ReadBudget::default();
-        let uploads = Uploads::open(disk.clone());
-        Self {
-            id: identity.node,
-            config: Config::new(&options),
-            settings: Default::default(),
-            slot_moves: SlotMoves::new(application.is_some()),
-            application: application.unwrap_or_else(|| Arc::new(NoProcedures)),
-            started: Instant::now(),
-            stop: Default::default(),
-            drain: Default::default(),
-            activity: Activity::new(inboxes.len()),
-            active_workers: ActiveWorkers::new(inboxes.len()),
-            tasks: Default::default(),
-            threads: Default::default(),
-            clock: Default::default(),
-            membership,
-            peers,
-            certificates,
-            disk,
-            storage,
-            memory: Memory::new(inboxes.len(), options.is_in_memory()),
-            scales: read_budget.clone(),
-            read_budget,
-            slots,
-            buckets: Default::default(),
-            feeds: Default::default(),
-            seals: Default::default(),
-            functions: Default::default(),
-            scripts: Default::default(),
-            splits: Default::default(),
-            pinned_scripts: Default::default(),
-            queries: Default::default(),
-            cursors: Cursors::new(identity.node, identity.incarnation),
-            last_given: Default::default(),
-            searches: Default::default(),
-            cross_slot: Default::default(),
-            absent_watches: Default::default(),
-            master_names: Default::default(),
-            frozen: Default::default(),
-            snapshots: Snapshots::new(&options),
-            is_loading: false.into(),
-            acl,
-            clients: Default::default(),
-            next_client: AtomicU64::new(1),
-            pause: Default::default(),
-            waiting_clients: Default::default(),
-            interests: Default::default(),
-            conflicts: Default::default(),
-            has_renamed: Default::default(),
-            pubsub: Default::default(),
-            notifications: Arc::new(Notifications::new(options.notify_keyspace_events)),
-            tracking: Default::default(),
-            monitors: Default::default(),
-            sync: DeviceSync {
-                tokens,
-                documents: Default::default(),
-                rooms: Default::default(),
-                devices: Default::default(),
-                connections: Default::default(),
-                uploads,
-                recounts: Default::default(),
-                address: addresses.sync,
-            },
-            http_address: addresses.http,
-            tls_address: addresses.tls,
-            https_address: addresses.https,
-            stats: Default::default(),
-            latencies: Default::default(),
-            slow_log: Default::default(),
-            merges: AtomicU64::new(0),
-            workers: inboxes
-                .into_iter()
-                .map(|inbox| WorkerHandle { inbox, is_busy: false.into(), large_writes: Default::default() })
-                .collect(),
-            options,
-        }
-    }
-
-    /// Applies the settings, publishes the first view, and saves the member list and the cluster metadata.
-    fn initialize(self: &Arc<Self>) {
-        for loss in self.storage.losses.all() {
-            tracing::warn!("a loss of data is not acknowledged yet: {loss}");
-        }
-        if self.storage.losses.awaits_operator() {
-            tracing::error!("this node serves no key until you accept the loss: dotted status --acknowledge-loss");
-        }
-        if let Some(address) = self.sync.address {
-            tracing::info!("devices sync at ws://{address}/sync");
-        }
-        self.clients.set_output_limits(self.options.client_output_buffer_limit);
-        self.keep_initial_settings();
-        let has_unused_schedule = self.options.is_in_memory() && !self.options.save.is_empty();
-        let schedule = has_unused_schedule.then(|| ("save".to_owned(), self.options.save.to_string()));
-        self.config.ignore(self.options.ignored.iter().cloned().chain(schedule));
-        self.with_cluster(|cluster, _, out| cluster.start(out));
-        self.with_cluster(|cluster, _, out| self.declare_settings(cluster, out));
-        // The initial state is not a change, so nothing else would write it.
-        self.save_members();
-        self.save_decisions();
     }
 }
 
 /// The parts of a node that come from its files and flags. The others start empty.
 struct Parts {
-    identity: Identity,
+    storage: StorageState,
     acl: Acl,
-    disk: Disk,
-    certificates: Certificates,
     peers: Peers,
     membership: Membership,
-    storage: Storage,
+    incarnation: Incarnation,
     slots: Slots,
     tokens: Verifier,
     inboxes: Vec<UnboundedSender<ToWorker>>,
+    application: Option<Arc<dyn Procedures>>,
+}
+
+fn assemble(parts: Parts, addresses: Addresses) -> Arc<Host> {
+    let Parts { storage, acl, peers, membership, incarnation, slots, tokens, inboxes, application } = parts;
+    let rooms = States {
+        pubsub: Default::default(),
+        types: types::State::new(storage.id, incarnation),
+        scripts: Default::default(),
+        moves: moves::State::new(application.is_some()),
+        feeds: Default::default(),
+        documents: documents::State::new(tokens, storage.disk.clone(), addresses.sync),
+        conflicts: Default::default(),
+        history: Default::default(),
+        backup: backup::State::new(&storage.options),
+        admin: admin::State::new(addresses.http, addresses.tls, addresses.https),
+    };
+    let handle = |inbox| WorkerHandle { inbox, is_busy: false.into(), large_writes: Default::default() };
+    Arc::new_cyclic(|host: &Weak<Host>| {
+        let cluster = ClusterState {
+            storage,
+            acl,
+            membership,
+            clock: Default::default(),
+            peers,
+            queries: Default::default(),
+            workers: inboxes.into_iter().map(handle).collect(),
+            slots,
+            transit: Default::default(),
+            cross_slot: Default::default(),
+            buckets: Default::default(),
+            pause: Default::default(),
+            observer: host.clone(),
+        };
+        Host::new(cluster, Box::new(rooms), application.unwrap_or_else(|| Arc::new(NoProcedures)))
+    })
+}
+
+/// Applies the settings, publishes the first view, and saves the member list and the cluster metadata.
+pub(super) fn initialize(node: &Arc<Host>) {
+    for loss in node.storage.losses.all() {
+        tracing::warn!("a loss of data is not acknowledged yet: {loss}");
+    }
+    if node.storage.losses.awaits_operator() {
+        tracing::error!("this node serves no key until you accept the loss: dotted status --acknowledge-loss");
+    }
+    if let Some(address) = documents::state(node).address {
+        tracing::info!("devices sync at ws://{address}/sync");
+    }
+    node.clients.set_output_limits(node.options.client_output_buffer_limit);
+    keep_initial_settings(node);
+    let has_unused_schedule = node.options.is_in_memory() && !node.options.save.is_empty();
+    let schedule = has_unused_schedule.then(|| ("save".to_owned(), node.options.save.to_string()));
+    node.config.ignore(node.options.ignored.iter().cloned().chain(schedule));
+    node.with_cluster(|cluster, _, out| cluster.start(out));
+    node.with_cluster(|cluster, _, out| declare_settings(node, cluster, out));
+    // The first write must keep its history too.
+    node.note_releases_of_members();
+    // The initial state is not a change, so nothing else would write it.
+    node.save_members();
+    node.save_decisions();
 }
 
 fn default_workers() -> u16 {
@@ -290,10 +227,10 @@ fn start_disk(
         space.refuses_data.store(level.is_full, Ordering::Relaxed);
         space.may_wait.store(true, Ordering::Relaxed);
     }
-    Disk::start_with(Arc::clone(&opened.records), opened.log.clone(), space, durability, on_progress)
+    Disk::start(Arc::clone(&opened.records), opened.log.clone(), space, durability, on_progress)
 }
 
-fn start_workers(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>) -> Result<(), Error> {
+fn start_workers(node: &Arc<Host>, receivers: Vec<UnboundedReceiver<ToWorker>>) -> Result<(), Error> {
     let (started, starts) = mpsc::channel();
     let workers = receivers.len();
     let shards = Shards::new(workers);
@@ -317,9 +254,8 @@ fn start_workers(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>) 
                     tasks::start_on_worker(&node);
                 }
                 let ready = started.clone();
-                let running = event_loop::run(index, node, shards, inbox, connection::accept_any, move || {
-                    drop(ready.send(Ok(())))
-                });
+                let running =
+                    event_loop::run(index, node, shards, inbox, accept::accept_any, move || drop(ready.send(Ok(()))));
                 // As a task of its own, the stop is not polled in each turn of the worker.
                 tokio::select! {
                     biased;

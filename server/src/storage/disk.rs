@@ -7,50 +7,38 @@
 
 mod appender;
 mod checkpointer;
-mod compat;
 pub(crate) mod core_disk;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
-use clap::ValueEnum;
+use parking_lot::Mutex;
 use replica::BatchSeq;
 
-use crate::error::Error;
+use crate::base::config::storage::Durability;
+use crate::base::error::Error;
+use crate::base::telemetry::delays::Delays;
+use crate::base::telemetry::latency::Histogram;
 use crate::storage::disk::checkpointer::Checkpointer;
 use crate::storage::disk::writer::{Activity, Writer};
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
 use crate::storage::space::Space;
-use crate::telemetry::delays::Delays;
-use crate::telemetry::latency::Histogram;
 
-pub use appender::Piece;
-pub use compat::DiskView;
+pub(crate) use appender::Piece;
 
 /// The exit code when the disk fails: `EX_IOERR` of sysexits.h.
 const EXIT_DISK: i32 = 74;
 
-/// The point at which a write is acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Durability {
-    /// Reply after the write is synced to disk.
-    Always,
-    /// Reply at once, and sync the disk every second.
-    Interval,
-    /// Reply at once, and leave syncing to the operating system.
-    None,
-}
-
 /// A progress report from the disk thread to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub(crate) enum Progress {
     /// Everything up to this batch is written, but not synced.
     Readable(BatchSeq),
     /// Everything up to this batch is written, and as durable as configured.
@@ -58,7 +46,7 @@ pub enum Progress {
 }
 
 /// The disk thread's callback, given a worker's index and its progress.
-pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
+pub(crate) type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 
 /// A core's complete checkpoint.
 struct Checkpoint {
@@ -92,7 +80,7 @@ enum Job {
 
 /// A handle to a node's records and to the thread that writes them.
 #[derive(Clone)]
-pub struct Disk {
+pub(crate) struct Disk {
     records: Arc<dyn Engine>,
     jobs: Sender<Job>,
     /// The thread that takes the jobs. It ends once all handles are dropped.
@@ -120,16 +108,8 @@ pub(crate) fn has_keys(records: &dyn Engine) -> Result<bool, EngineError> {
 }
 
 impl Disk {
-    /// Starts the thread that writes each batch through to the engine.
-    ///
-    /// # Errors
-    /// [`Error::Thread`] if the thread cannot be started.
-    pub fn start(records: Arc<dyn Engine>, durability: Durability, on_progress: OnProgress) -> Result<Self, Error> {
-        Self::start_with(records, None, Space::unlimited(), durability, on_progress)
-    }
-
-    /// As [`Disk::start`]. With `log`, which must be the same records, batches are only logged until a checkpoint.
-    pub(crate) fn start_with(
+    /// Starts the thread that writes the batches. With `log`, which must be the same records, they are only logged until a checkpoint.
+    pub(crate) fn start(
         records: Arc<dyn Engine>,
         log: Option<Arc<Logged>>,
         space: Arc<Space>,
@@ -159,12 +139,12 @@ impl Disk {
     }
 
     /// Writes one record of the node's own, without waiting.
-    pub fn put(&self, key: &[u8], value: Vec<u8>) {
+    pub(crate) fn put(&self, key: &[u8], value: Vec<u8>) {
         self.send(Job::Records { edits: [(key.to_vec(), Some(value))].into(), done: None });
     }
 
     /// Writes one record of the node's own and waits until it is on disk.
-    pub fn put_and_wait(&self, key: &[u8], value: Vec<u8>) {
+    pub(crate) fn put_and_wait(&self, key: &[u8], value: Vec<u8>) {
         self.edit_and_wait([(key.to_vec(), Some(value))].into());
     }
 
@@ -182,12 +162,12 @@ impl Disk {
 
     /// Empties the log, as far as the workers have checkpointed it.
     pub(crate) fn close(&self) {
-        self.log.iter().for_each(|log| log.close().unwrap_or_else(|why| exit_on_failure(&why)));
+        self.log.iter().for_each(|log| log.flush().unwrap_or_else(|why| exit_on_failure(&why)));
     }
 
     /// Returns the writing thread. The records are closed once it has ended.
     pub(crate) fn take_thread(&self) -> Option<JoinHandle<()>> {
-        self.thread.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.thread.lock().take()
     }
 
     /// Returns whether damage was found, which the next start repairs.

@@ -23,7 +23,7 @@ pub(crate) mod logged;
 mod long_keys;
 mod memory;
 mod redb;
-pub(crate) mod repair;
+mod repair;
 mod salvage;
 mod snapshot;
 pub(crate) mod store;
@@ -34,29 +34,18 @@ use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::ValueEnum;
 use replica::StoreError;
 
-use crate::error::Error;
+use crate::base::config::storage::EngineKind;
+use crate::base::error::Error;
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::logged::Logged;
 use crate::storage::generation::{Direction, Span};
 
-pub use repair::{Complete, Mended, Wanted, mend};
-pub use salvage::Loss;
-
-/// The storage engine that holds the records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum EngineKind {
-    /// A log-structured merge tree: fast writes.
-    #[default]
-    Fjall,
-    /// A copy-on-write B+ tree in one file, fully read at every start.
-    Redb,
-    /// Memory only: the node's data is lost when it stops.
-    Memory,
-}
+pub use repair::mend;
+pub(crate) use repair::{Mended, Wanted};
+pub(crate) use salvage::Loss;
 
 /// The engines that store records on disk.
 const ON_DISK: [EngineKind; 2] = [EngineKind::Fjall, EngineKind::Redb];
@@ -142,13 +131,13 @@ pub enum Sync {
 }
 
 /// A callback that visits records in order.
-pub type VisitRecord<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub(crate) type VisitRecord<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// Records to put, or to remove where there is no value; each key once.
-pub type Edits<'a> = dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + 'a;
+pub(crate) type Edits<'a> = dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + 'a;
 
 /// A callback given the bytes read since its last call. It may sleep to slow the reader down.
-pub type Pace<'a> = dyn FnMut(usize) + 'a;
+pub(crate) type Pace<'a> = dyn FnMut(usize) + 'a;
 
 /// A range of keys.
 pub type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
@@ -159,7 +148,7 @@ pub const EVERYTHING: KeyRange<'_> = (Bound::Unbounded, Bound::Unbounded);
 /// Returns whether this thread is catching panics while it salvages damaged records. Any other panic aborts the
 /// process: see `main`.
 #[must_use]
-pub fn bears_panic() -> bool {
+pub(crate) fn bears_panic() -> bool {
     redb::is_catching_panics()
 }
 
@@ -240,13 +229,11 @@ pub trait Engine: Send + std::marker::Sync {
     ///
     /// # Errors
     /// As [`Engine::compact`].
-    #[doc(hidden)]
     fn reclaim(&self, _may_continue: &dyn Fn() -> bool) -> Result<bool, EngineError> {
         Ok(true)
     }
 
     /// Returns whether the engine should get no more data until there is room for its own upkeep. It never waits.
-    #[doc(hidden)]
     fn needs_room(&self) -> bool {
         false
     }

@@ -189,7 +189,7 @@ mod tests {
                 }
                 let found = stack.iter().find_map(|generation| generation.get(&other)).flatten();
                 assert_eq!(found, model.get(&other).map(Vec::as_slice), "seed {seed}");
-                let end = Some(&other[..]).filter(|_| step % 4 > 0);
+                let end = (step % 4 > 0).then_some(&other[..]);
                 let limit = random.usize(1..40);
                 let within = model.iter().filter(|(key, _)| **key >= one && end.is_none_or(|end| &key[..] < end));
                 for direction in [Direction::Ascending, Direction::Descending] {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use replica::{Incarnation, Members, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
-use crate::os::clock::wall;
+use crate::base::error::Error;
+use crate::base::os::clock::wall;
 
 /// The keys of the node's own records.
 pub(crate) const IDENTITY: &[u8] = b"N/identity";
@@ -21,7 +21,7 @@ const VERSION: u8 = 3;
 
 /// A node's id and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The node's id.
     pub node: NodeId,
     /// Its latest incarnation.
@@ -31,13 +31,13 @@ pub struct Identity {
 impl Identity {
     /// Creates the identity of a new node.
     #[must_use]
-    pub fn fresh() -> Self {
+    pub(crate) fn fresh() -> Self {
         Self { node: NodeId(uuid::Uuid::new_v4()), incarnation: Incarnation(0) }
     }
 
     /// Returns this identity with its next incarnation.
     #[must_use]
-    pub fn next(self) -> Self {
+    pub(crate) fn next(self) -> Self {
         let seconds = u32::try_from(wall().as_secs().saturating_sub(Incarnation::FROM_S)).unwrap_or(0);
         let random = uuid::Uuid::new_v4().as_u64_pair().1;
         Self { incarnation: self.incarnation.next(seconds, random), ..self }
@@ -59,9 +59,9 @@ pub(crate) async fn wait_until_past(incarnation: Incarnation) {
 ///
 /// # Errors
 /// [`Error::DirectoryInUse`] if another process has it, [`Error::Directory`] if it cannot be made.
-pub fn lock(directory: &Path) -> Result<File, Error> {
+pub(crate) fn lock(directory: &Path) -> Result<File, Error> {
     let failed = |why| Error::Directory(directory.to_owned(), why);
-    crate::os::files::create_private_directory(directory).map_err(failed)?;
+    crate::base::os::files::create_private_directory(directory).map_err(failed)?;
     let file = File::options().create(true).truncate(false).write(true).open(directory.join("lock")).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -72,7 +72,7 @@ pub fn lock(directory: &Path) -> Result<File, Error> {
 
 /// Encodes one of the node's own records.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).unwrap_or_default()
+    postcard::serialize_with_flavor(value, vec![VERSION]).unwrap_or_default()
 }
 
 /// Decodes one of the node's own records.

@@ -9,13 +9,13 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use replica::SoleWrites;
 use tokio::sync::Notify;
 
-use crate::os::files::{remove_durably, replace_durably};
-use crate::os::logging::one_line;
+use crate::base::os::files::{remove_durably, replace_durably};
+use crate::base::os::logging::one_line;
 
 const LOST: &str = "lost";
 const NOT_SERVING: &str = "not-serving";
@@ -39,7 +39,7 @@ pub(crate) struct Losses {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Losses {

@@ -8,13 +8,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use replica::{Incarnation, Members};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
-use crate::os::files;
+use crate::base::error::Error;
+use crate::base::os::files;
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, Identity};
 use crate::storage::space::retry_while_full;
@@ -29,7 +29,7 @@ const RAN_ALONE: &str = "ran-alone";
 
 /// The contents of the node file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeMetadata {
+pub(crate) struct NodeMetadata {
     /// The node's id and incarnation.
     pub identity: Identity,
     /// The members it knows.
@@ -37,7 +37,7 @@ pub struct NodeMetadata {
 }
 
 /// The node file of a data directory.
-pub struct NodeFile {
+pub(crate) struct NodeFile {
     directory: PathBuf,
     metadata: Mutex<NodeMetadata>,
 }
@@ -52,7 +52,7 @@ impl NodeFile {
     ///
     /// # Errors
     /// [`Error::DamagedData`] if it does not match its checksum.
-    pub fn read(directory: &Path) -> Result<Option<NodeMetadata>, Error> {
+    pub(crate) fn read(directory: &Path) -> Result<Option<NodeMetadata>, Error> {
         let path = directory.join("node");
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -71,7 +71,7 @@ impl NodeFile {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn write(directory: &Path, metadata: NodeMetadata) -> Result<Self, Error> {
+    pub(crate) fn write(directory: &Path, metadata: NodeMetadata) -> Result<Self, Error> {
         let node_file = Self { directory: directory.to_owned(), metadata: Mutex::new(metadata.clone()) };
         node_file.save(&metadata).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
         Ok(node_file)
@@ -81,8 +81,8 @@ impl NodeFile {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn change(&self, edit: impl FnOnce(&mut NodeMetadata)) -> io::Result<()> {
-        let metadata = &mut *self.metadata.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn change(&self, edit: impl FnOnce(&mut NodeMetadata)) -> io::Result<()> {
+        let metadata = &mut *self.metadata.lock();
         let before = metadata.clone();
         edit(metadata);
         if *metadata == before { Ok(()) } else { self.save(metadata) }
@@ -93,10 +93,10 @@ impl NodeFile {
     ///
     /// # Errors
     /// If it cannot be written or read.
-    pub fn joined_in(&self, joins: bool, moves: bool) -> io::Result<Incarnation> {
+    pub(crate) fn joined_in(&self, joins: bool, moves: bool) -> io::Result<Incarnation> {
         let path = self.directory.join("joined");
         if joins || moves {
-            let current = self.metadata.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation;
+            let current = self.metadata.lock().identity.incarnation;
             let joined = if joins { current.0 } else { 0 };
             replace_durably(&path, joined.to_string().as_bytes())?;
         }
@@ -106,7 +106,7 @@ impl NodeFile {
 
     /// Returns whether all keys are in one slot. A marker file records this while the node stays in its cluster,
     /// because a node that lost the setting even briefly would not find its keys.
-    pub fn has_one_slot(&self) -> bool {
+    pub(crate) fn has_one_slot(&self) -> bool {
         self.directory.join(ONE_SLOT).exists()
     }
 
@@ -114,7 +114,7 @@ impl NodeFile {
     ///
     /// # Errors
     /// If a file cannot be removed.
-    pub fn forget_one_slot(&self) -> io::Result<()> {
+    pub(crate) fn forget_one_slot(&self) -> io::Result<()> {
         let paths = [ONE_SLOT, SLOT_RULES, RAN_ALONE].map(|name| self.directory.join(name));
         paths.iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)
     }
@@ -143,7 +143,7 @@ impl NodeFile {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn keep_one_slot(&self) -> io::Result<()> {
+    pub(crate) fn keep_one_slot(&self) -> io::Result<()> {
         let path = self.directory.join(ONE_SLOT);
         retry_while_full(&path, || files::replace_durably(&path, b""))
     }
@@ -167,7 +167,7 @@ mod tests {
                 NodeFile::read(folder.path()).unwrap().map_or_else(Identity::fresh, |metadata| metadata.identity);
             let node_file =
                 NodeFile::write(folder.path(), NodeMetadata { identity: before.next(), members: None }).unwrap();
-            (node_file.joined_in(joins, moves).unwrap(), node_file.metadata.lock().unwrap().identity.incarnation)
+            (node_file.joined_in(joins, moves).unwrap(), node_file.metadata.lock().identity.incarnation)
         };
         assert_eq!(start(false, false).0, Incarnation(0), "a directory of an earlier release does not say");
         let (joined, incarnation) = start(true, false);

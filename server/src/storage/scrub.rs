@@ -5,9 +5,9 @@
 //! the next start.
 
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use replica::PARTITIONS;
 
 /// The position of a worker that has finished.
@@ -31,13 +31,14 @@ impl Scrubs {
     }
 
     pub(crate) fn is_scrubbing_files(&self) -> MutexGuard<'_, bool> {
-        self.is_scrubbing_files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.is_scrubbing_files.lock()
     }
 
     /// Waits until the file scrub is due: after `timeout`, or earlier on request.
     pub(crate) fn wait_until_due(&self, timeout: Duration) {
-        let woken = self.wakeup.wait_timeout_while(self.is_scrubbing_files(), timeout, |reads| !*reads);
-        *woken.unwrap_or_else(PoisonError::into_inner).0 = true;
+        let mut is_due = self.is_scrubbing_files();
+        self.wakeup.wait_while_for(&mut is_due, |is_due| !*is_due, timeout);
+        *is_due = true;
     }
 
     /// Records the partition that a worker is scrubbing, or that it is idle.

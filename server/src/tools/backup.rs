@@ -1,8 +1,8 @@
 //! `dotted backup`: saves keys as a file of commands that recreate them, and reads such a file.
 //!
 //! A backup is a sequence of RESP commands, some of which only Dotted has. It ends with a trailer that any server
-//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 8
-//! if the file has users, else 7 if it has an automatic slot rule or a field whose siblings have different TTLs, else 6
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 9
+//! if the file has history, else 8 if it has users, else 7 if it has an automatic slot rule or a field whose siblings have different TTLs, else 6
 //! if the file has an [optional command](OPTIONAL) or a slot rule, else 5 if it has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
 //! else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
@@ -11,27 +11,26 @@
 mod restore;
 
 use std::fs::File;
-use std::io::Read;
-use std::io::{BufReader, BufWriter, Write as _};
+use std::io::{BufReader, BufWriter, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use redis_protocol::resp2::decode::decode;
 
-use crate::command::dot::export::FIELD_TTL;
-use crate::config::save::RdbTarget;
-use crate::error::Error;
-use crate::keyspace::rdb::output::{Dialect, FIELD_TTL_VERSION, OLDEST_VERSION};
-use crate::os::files;
-use crate::request::error::SLOTS_MOVED;
-use crate::request::snapshot::SNAPSHOT_LOST;
+use crate::backup::export::{FIELD_TTL, HISTORY};
+use crate::backup::snapshot::SNAPSHOT_LOST;
+use crate::base::config::save::RdbTarget;
+use crate::base::error::Error;
+use crate::base::os::files;
+use crate::pipeline::error::SLOTS_MOVED;
 use crate::tools::client::{
     Argv, Client, ServerOptions, argv, argv_of, bytes, encode, field, info_field, items, named, select, strings, text,
 };
 use crate::tools::copy::{Outcome, SEND_BYTES, Selection, Sink, copy, write_rdb};
 use crate::tools::import::note_other_masters;
+use crate::types::rdb::output::{Dialect, FIELD_TTL_VERSION, OLDEST_VERSION};
 
-pub use restore::{RestoreOptions, restore};
+pub(crate) use restore::{RestoreOptions, restore};
 
 const TRAILER: &str = "dotted-backup";
 
@@ -50,7 +49,7 @@ enum Format {
 
 /// The flags of `dotted backup`.
 #[derive(Args, Clone, Debug)]
-pub struct BackupOptions {
+pub(crate) struct BackupOptions {
     /// The file to write, readable only by its owner. An existing file is replaced once the new one is complete.
     pub file: PathBuf,
     #[command(flatten)]
@@ -82,7 +81,7 @@ pub struct BackupOptions {
 /// # Errors
 /// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`]; [`Error::NotWell`], with the file written, if the server
 /// could not export everything.
-pub fn backup(options: &BackupOptions) -> Result<(), Error> {
+pub(crate) fn backup(options: &BackupOptions) -> Result<(), Error> {
     if options.file.is_dir() {
         return Err(Error::File(options.file.clone(), std::io::ErrorKind::IsADirectory.into()));
     }
@@ -216,7 +215,8 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
             if command.len() == 2 && command[0] == b"ECHO" {
                 let trailer = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6", "7", "8"].contains(version));
+                let version =
+                    rest.next().filter(|version| ["1", "2", "3", "4", "5", "6", "7", "8", "9"].contains(version));
                 let version = version.ok_or_else(|| invalid("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if trailer != format!("{TRAILER} {version} {keys} {:08x}", checksum.finalize()) {
@@ -273,6 +273,8 @@ impl Sink for FileSink {
 
     fn put(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
+            b"EVAL" if command[4] == HISTORY.as_bytes() => 9,
+            b"DOT.BUCKET" if command[3] == b"HISTORY" => 9,
             b"DOT.ACL" => 8,
             b"DOT.SLOTS" if command[2] == b"AUTOMATIC" => 7,
             b"DOT.IMPORT" if command.len() > 5 && command[2] == FIELD_TTL.as_bytes() => 7,

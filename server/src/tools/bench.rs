@@ -19,9 +19,9 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::cold;
-use crate::error::Error;
-use crate::net::tls::Duplex;
+use crate::base::cold;
+use crate::base::error::Error;
+use crate::base::net::tls::Duplex;
 use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, argv_of, encode, select};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
@@ -54,7 +54,7 @@ enum Measured {
 
 /// The flags of `dotted bench`.
 #[derive(Args, Clone, Debug)]
-pub struct BenchOptions {
+pub(crate) struct BenchOptions {
     /// The commands to measure, one after another.
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["set", "get", "incr"])]
     commands: Vec<Measured>,
@@ -74,7 +74,7 @@ pub struct BenchOptions {
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=600_000))]
     timeout_ms: Option<u64>,
     /// The size of each value.
-    #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(0..=crate::config::MAX_VALUE_BYTES))]
+    #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(0..=crate::base::config::MAX_VALUE_BYTES))]
     value_bytes: u64,
     /// The number of keys to choose from at random.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
@@ -170,7 +170,7 @@ impl Outcome {
 ///
 /// # Errors
 /// [`Error::Unreachable`], [`Error::Answer`]; [`Error::NotWell`] if commands were refused.
-pub fn bench(options: &BenchOptions) -> Result<(), Error> {
+pub(crate) fn bench(options: &BenchOptions) -> Result<(), Error> {
     if options.pipeline * options.value_bytes > PIPELINE_BYTES {
         return Err(Error::NotWell(format!(
             "a pipeline of {} commands of {} bytes is more than {PIPELINE_BYTES} bytes: choose a smaller --pipeline \

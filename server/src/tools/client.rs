@@ -12,8 +12,8 @@ use redis_protocol::resp2::types::OwnedFrame;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use crate::error::Error;
-use crate::net::address::with_host;
+use crate::base::error::Error;
+use crate::base::net::address::with_host;
 use crate::tools::tls::Trust;
 
 /// The default timeout for one reply.
@@ -55,7 +55,7 @@ pub(super) fn encode(command: &Argv, out: &mut Vec<u8>) {
 /// `rediss://` selects TLS.
 ///
 /// ```
-/// use server::tools::Address;
+/// use server::internals::Address;
 ///
 /// let address: Address = "redis://:secret@example.org".parse()?;
 /// assert_eq!((address.to_string(), address.password.as_deref()), ("example.org:6379".to_owned(), Some("secret")));
@@ -168,7 +168,7 @@ pub(super) fn is_local_address(address: &Address) -> bool {
 
 /// The flags that select a node and authenticate to it.
 #[derive(Args, Clone, Debug)]
-pub struct ServerOptions {
+pub(crate) struct ServerOptions {
     /// The client address of any node of the cluster. A bare port means this machine. Use rediss://HOST:PORT for TLS.
     #[arg(
         long,
@@ -489,7 +489,7 @@ pub(super) fn strings(frame: &OwnedFrame) -> impl Iterator<Item = &[u8]> {
 
 /// Looks up a name in a flat array of names and values.
 pub(super) fn named<'f>(frame: &'f OwnedFrame, name: &str) -> Option<&'f OwnedFrame> {
-    items(frame).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes()).map(|pair| &pair[1])
+    items(frame).as_chunks().0.iter().find(|[own, _]| bytes(own) == name.as_bytes()).map(|[_, value]| value)
 }
 
 /// Returns a named field of a reply as text.

@@ -2,8 +2,8 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::cold;
-use crate::error::Error;
+use crate::base::cold;
+use crate::base::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, field, items_in, number_in, text};
 
 /// A member.

@@ -9,18 +9,19 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::command::conflict::policy::Policy;
-use crate::error::Error;
-use crate::tools::client::ServerOptions;
+use crate::base::error::Error;
+use crate::conflicts::conflict::policy::Policy;
+use crate::tools::client::{Client, ServerOptions};
 use crate::tools::conflicts::members::{Members, check_names};
 use crate::tools::conflicts::output::Summary;
+use crate::tools::history_scan::HistoryScan;
 use crate::tools::progress;
 use crate::tools::table::print;
 
 /// The flags of `dotted conflicts`.
 #[derive(Args, Clone, Debug)]
 #[non_exhaustive]
-pub struct ConflictsOptions {
+pub(crate) struct ConflictsOptions {
     /// Only the keys that match this pattern, as in SCAN.
     #[arg(long, alias = "match", value_name = "PATTERN", default_value = "*")]
     matching: String,
@@ -80,7 +81,7 @@ impl ConflictsOptions {
 ///
 /// # Errors
 /// [`Error::Unreachable`], [`Error::Answer`] and [`Error::File`]; [`Error::NotWell`] if a part of the plan has failed.
-pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
+pub(crate) fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     client.enable_retries();
     let members = Members::read(&mut client);
@@ -106,7 +107,7 @@ pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
     }
     bar.finish_and_clear();
     options.report(&summary.table());
-    let Some(policy) = policy else { return Ok(()) };
+    let Some(policy) = policy else { return report_history(&mut client, options) };
     if let Policy::Nodes(names) = &policy {
         check_names(names, members.as_ref(), &summary.nodes)?;
     }
@@ -128,4 +129,27 @@ pub fn conflicts(options: &ConflictsOptions) -> Result<(), Error> {
         }
         None => Ok(()),
     }
+}
+
+/// Names the keys whose conflicts later writes have ended, so that a hidden value is left only in their history.
+fn report_history(client: &mut Client, options: &ConflictsOptions) -> Result<(), Error> {
+    const NAMED_KEYS: usize = 5;
+    let mut names = Vec::new();
+    let mut scan = HistoryScan::new(options.server.node.database, &options.matching, &[]);
+    // The user may lack the right, and a node of the last release lacks the command.
+    while let Ok(Some(page)) = scan.next_page(client) {
+        for row in page {
+            let name = output::quoted(&row.key);
+            names.push(if row.database == 0 { name } else { format!("{name} in database {}", row.database) });
+        }
+    }
+    if names.is_empty() {
+        return Ok(());
+    }
+    let count = names.len();
+    names.truncate(if options.list { count } else { NAMED_KEYS });
+    let more = if names.len() < count { ", and more that --list names" } else { "" };
+    options.report(&format!("keys with displaced values in their history: {count} ({}{more})", names.join(", ")));
+    options.report("DOT.HISTORY key lists those values, and DOT.RESTORE brings one back");
+    Ok(())
 }

@@ -6,6 +6,7 @@
 mod cells;
 mod dumps;
 mod groups;
+mod history;
 mod losses;
 mod pages;
 mod scan;
@@ -22,7 +23,7 @@ pub(super) use snapshot::copy_snapshot;
 use source::Source;
 pub(super) use to_rdb::write_rdb;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Argv, Client, number, strings, text};
 use crate::tools::progress::bar;
 use crate::tools::table::print;
@@ -132,7 +133,7 @@ impl Selection<'_> {
     }
 
     pub(super) fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| crate::glob::matches(pattern.as_bytes(), key))
+        self.pattern.is_none_or(|pattern| crate::base::glob::matches(pattern.as_bytes(), key))
     }
 }
 
@@ -170,6 +171,7 @@ pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sin
             copy_database(&mut source, to, &mut outcome)?;
         }
     }
+    history::copy(source.from, selection, to)?;
     Ok(outcome)
 }
 

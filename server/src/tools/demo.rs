@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::config::sources::ENV_PREFIX;
-use crate::error::Error;
+use crate::base::config::sources::ENV_PREFIX;
+use crate::base::error::Error;
 use crate::tools::client::info_field;
 use crate::tools::table::print;
 
@@ -24,10 +24,12 @@ const ZONE_DELAY_MS: u64 = 30;
 const HTTP_PORT_OFFSET: u16 = 1_000;
 /// The time allowed for the nodes to form a cluster.
 const START_TIME: Duration = Duration::from_secs(30);
+/// A node that exits with an error so many times in a row is not restarted.
+const MAX_FAILURES: u32 = 5;
 
 /// The flags of `dotted demo`.
 #[derive(Args, Clone, Debug)]
-pub struct DemoOptions {
+pub(crate) struct DemoOptions {
     /// The data directory. Each node uses a subdirectory.
     #[arg(long, default_value = "dotted-demo", value_name = "DIR")]
     pub data: PathBuf,
@@ -59,8 +61,14 @@ impl Node {
 /// Starts the nodes, prints their addresses, and restarts any that exits, until this process is stopped.
 ///
 /// # Errors
-/// [`Error::Demo`] if a node does not start.
-pub fn run(options: &DemoOptions) -> Result<(), Error> {
+/// [`Error::Demo`] if a node does not start, or fails again and again.
+pub(crate) fn run(options: &DemoOptions) -> Result<(), Error> {
+    for port in (options.port..).take(NAMES.len()) {
+        if info(port).is_ok() {
+            let advice = "stop it, or choose another --port and --data";
+            return Err(Error::Demo(format!("port {port} is in use by a server, such as another demo: {advice}")));
+        }
+    }
     let mut nodes = (0..NAMES.len()).map(|index| start(options, index)).collect::<Result<Vec<_>, _>>()?;
     wait_until_ready(&mut nodes, options.port)?;
     let page_port =
@@ -71,13 +79,26 @@ pub fn run(options: &DemoOptions) -> Result<(), Error> {
         print("This build compiles quickly and runs several times slower. Use --release to measure speed.\n");
     }
     let _ = std::io::stdout().flush();
+    keep_running(&mut nodes, options)
+}
+
+/// Restarts each node that exits.
+fn keep_running(nodes: &mut [Node], options: &DemoOptions) -> Result<(), Error> {
+    let mut failures = [0; NAMES.len()];
     loop {
         std::thread::sleep(Duration::from_millis(200));
         for (index, node) in nodes.iter_mut().enumerate() {
-            if let Some(status) = node.exit_status() {
-                tracing::warn!("node {} exited ({status}); restarting it", NAMES[index]);
-                *node = start(options, index)?;
+            let Some(status) = node.exit_status() else { continue };
+            let (name, port) = (NAMES[index], options.port + index as u16);
+            // A node that was killed has no exit code.
+            let has_failed = status.code().is_some_and(|code| code != 0);
+            failures[index] = if has_failed { failures[index] + 1 } else { 0 };
+            if failures[index] == MAX_FAILURES {
+                let why = format!("node {name} on port {port} keeps failing ({status}): see its message above");
+                return Err(Error::Demo(why));
             }
+            tracing::warn!("node {name} exited ({status}); restarting it");
+            *node = start(options, index)?;
         }
     }
 }
@@ -126,7 +147,7 @@ fn wait_until_ready(nodes: &mut [Node], first_port: u16) -> Result<(), Error> {
                 return Err(Error::Demo(why));
             }
         }
-        if (first_port..).take(nodes.len()).all(is_ready) {
+        if nodes.iter().zip(first_port..).all(|(node, port)| is_ready(node, port)) {
             return Ok(());
         }
         if Instant::now() > deadline {
@@ -136,9 +157,13 @@ fn wait_until_ready(nodes: &mut [Node], first_port: u16) -> Result<(), Error> {
     }
 }
 
-fn is_ready(port: u16) -> bool {
+fn is_ready(node: &Node, port: u16) -> bool {
     let Ok(info) = info(port) else { return false };
     let value = |name| info_field(&info, name).unwrap_or_default();
+    // A demo that has started at the same moment may have got the port.
+    if value("process_id") != node.process.id().to_string() {
+        return false;
+    }
     let all_alive = NAMES.iter().all(|name| value("alive").split(',').any(|alive| alive == *name));
     all_alive && value("partitions_serving") != "0" && value("partitions_filling") == "0"
 }
@@ -162,7 +187,7 @@ fn banner(options: &DemoOptions, page_port: u16) -> String {
     let lines: Vec<String> = NAMES.iter().zip(0..).map(|(name, index)| describe(name, index)).collect();
     let [a, b, c] = [0, 1, 2].map(port);
     let steps = if options.regions {
-        [
+        vec![
             (a, "INCR visits", "write in europe, without waiting for another zone"),
             (a, "DOT.FAULT CUT c", "cut asia off, or use the switch on a page"),
             (c, "INCR visits", "asia still takes writes"),
@@ -171,16 +196,19 @@ fn banner(options: &DemoOptions, page_port: u16) -> String {
             (b, "GET visits", "both increments count"),
         ]
     } else {
-        [
+        vec![
             (a, "DOT.FAULT CUT a", "cut node a off from b and c"),
             (a, "SET cart milk", "write on one side of the netsplit"),
             (b, "SET cart bread", "write on the other side"),
+            (a, "SET lock ann NX", "the minority refuses a lock"),
+            (b, "SET lock bob NX", "the majority grants it"),
             (b, "DOT.FAULT HEAL", "heal the netsplit"),
             (c, "DOT.SHOW cart", "show both siblings"),
             (c, "SUBSCRIBE __merges__", "watch merges as they happen"),
         ]
     };
-    let steps = steps.map(|(port, command, effect)| format!("  redis-cli -p {port} {command:23}{effect}"));
+    let steps: Vec<_> =
+        steps.iter().map(|(port, command, effect)| format!("  redis-cli -p {port} {command:23}{effect}")).collect();
     format!(
         "Three nodes are up, with their data in {}:\n\n{}\n\nPlay a netsplit at http://127.0.0.1:{page_port}/, or in another terminal:\n\n{}\n\n\
          Ctrl-C stops the nodes. Run the same command to restart them with their data.",

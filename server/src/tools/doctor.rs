@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::cold;
-use crate::error::Error;
+use crate::base::cold;
+use crate::base::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, field, info_field, items, items_in, number_in, text};
 use crate::tools::cluster::{Member, layout_of, members, nodes, total, unreachable_nodes};
 use crate::tools::layout::is_automatic;
@@ -31,7 +31,7 @@ const RESAMPLE_DELAY: Duration = Duration::from_secs(1);
 
 /// The flags of `dotted doctor`.
 #[derive(Args, Clone, Debug)]
-pub struct DoctorOptions {
+pub(crate) struct DoctorOptions {
     #[command(flatten)]
     server: ServerOptions,
 }
@@ -94,7 +94,7 @@ impl NodeReport {
 ///
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`] for the node given with `--node`; [`Error::NotWell`] if a check fails.
-pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
+pub(crate) fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
     let layout = layout_of(&mut client)?;
@@ -418,6 +418,10 @@ fn check_damage(report: &NodeReport, findings: &mut Findings) {
              --acknowledge-loss --node {address}",
             losses.map_or_else(|why| why.to_string(), |losses| losses.join("; ")),
         ));
+    }
+    let possible = report.info("possible_losses");
+    if !possible.is_empty() {
+        findings.warn(format!("{name}: {possible}; after checking that, run: dotted status --acknowledge-loss"));
     }
     if report.info("damage_met") == "1" {
         findings.fail(format!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Address, Client};
 use crate::tools::progress::bar;
 

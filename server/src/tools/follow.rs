@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
-use crate::os::signals::Signals;
+use crate::base::error::Error;
+use crate::base::os::signals::Signals;
 use crate::tools::client::{Address, Argv, Client, argv_of, text};
 use crate::tools::copy::{Outcome, Selection, ServerSink, copy_snapshot, display_key};
 use crate::tools::follow::feed::{Feed, POLL_TIME};

@@ -8,16 +8,16 @@ use std::str::FromStr;
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
-use crate::keyspace::rdb::{Snapshot, Unreadable};
+use crate::base::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, info_field, text};
 use crate::tools::copy::{Losses, OnExisting, Outcome, Selection, ServerSink, copy, copy_snapshot};
 use crate::tools::tls::Trust;
 use crate::tools::{dump_file, follow};
+use crate::types::rdb::{Snapshot, Unreadable};
 
 /// The flags of `dotted import`.
 #[derive(Args, Clone, Debug)]
-pub struct ImportOptions {
+pub(crate) struct ImportOptions {
     /// The source: a running Redis or Dotted (HOST:PORT, redis://user:password@host:port, or rediss:// for TLS), or a
     /// dump.rdb, appendonly.aof or appendonlydir. An AOF needs an installed redis-server.
     pub from: Origin,
@@ -55,7 +55,7 @@ pub struct ImportOptions {
 
 /// The source of an import.
 #[derive(Clone, Debug)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// A running server.
     Server(Address),
     /// The files of a Redis.
@@ -82,7 +82,7 @@ impl FromStr for Origin {
 /// # Errors
 /// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]. After everything else is copied:
 /// [`Error::NotAllTaken`] if keys were rejected, and [`Error::NotWell`] if something was skipped or changed.
-pub fn import(options: &ImportOptions) -> Result<(), Error> {
+pub(crate) fn import(options: &ImportOptions) -> Result<(), Error> {
     match &options.from {
         Origin::Server(address) => {
             let (to, outcome) = copy_server(address, options)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Client, ServerOptions, argv, field, items_in, named, number_in, text};
 use crate::tools::cluster::{is_alive, layout_of, nodes, total, unreachable_nodes};
 use crate::tools::progress::bar;
@@ -18,7 +18,7 @@ const PLAN_HEADING: [&str; 10] =
 
 /// The flags of `dotted layout`.
 #[derive(Args, Clone, Debug)]
-pub struct LayoutOptions {
+pub(crate) struct LayoutOptions {
     #[command(subcommand)]
     task: LayoutTask,
 }
@@ -91,7 +91,7 @@ struct CommitOptions {
 ///
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if `--timeout` has passed.
-pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
+pub(crate) fn layout(options: &LayoutOptions) -> Result<(), Error> {
     match &options.task {
         LayoutTask::Show(server) => show(&layout_of(&mut server.connect()?)?),
         LayoutTask::Stage(options) => return stage_one(options),

@@ -5,7 +5,7 @@
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Client, ServerOptions, field, number_in};
 use crate::tools::cluster::{Member, layout_of, members, nodes};
 use crate::tools::layout::{commit, is_automatic, revert, role, show_plan, stage, staged, wait};
@@ -27,7 +27,7 @@ struct Agreement {
 
 /// The flags of `dotted join`.
 #[derive(Args, Clone, Debug)]
-pub struct JoinOptions {
+pub(crate) struct JoinOptions {
     /// The name of a member that was started with `dotted serve --join`.
     member: String,
     /// The member's zone. Replicas of a partition go to different zones if there are enough.
@@ -44,7 +44,7 @@ pub struct JoinOptions {
 
 /// The flags of `dotted leave`.
 #[derive(Args, Clone, Debug)]
-pub struct LeaveOptions {
+pub(crate) struct LeaveOptions {
     /// The member's name.
     member: String,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub struct LeaveOptions {
 
 /// The flags of `dotted replace`.
 #[derive(Args, Clone, Debug)]
-pub struct ReplaceOptions {
+pub(crate) struct ReplaceOptions {
     /// The member to replace. If it is unreachable, it is removed permanently.
     old: String,
     /// The replacement: a member that was started with `dotted serve --join` [default: the one that is up and has the
@@ -71,7 +71,7 @@ pub struct ReplaceOptions {
 ///
 /// # Errors
 /// [`Error::NotWell`] if there is no such member, or `--timeout` passes; [`Error::Unreachable`] and [`Error::Answer`].
-pub fn join(options: &JoinOptions) -> Result<(), Error> {
+pub(crate) fn join(options: &JoinOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     find(&mut client, &options.server, &options.member)?;
     let role = role(options.zone.as_deref(), options.capacity);
@@ -93,7 +93,7 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
 ///
 /// # Errors
 /// As [`join`].
-pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
+pub(crate) fn leave(options: &LeaveOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let member = &options.member;
     if !find(&mut client, &options.server, member)?.is_alive {
@@ -119,7 +119,7 @@ pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
 ///
 /// # Errors
 /// As [`join`].
-pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
+pub(crate) fn replace(options: &ReplaceOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let (old, new) = match &options.new {
         Some(new) if *new != options.old => {

@@ -5,15 +5,16 @@ use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use crate::error::Error;
-use crate::keyspace::rdb::output::Dialect;
-use crate::keyspace::rdb::{Item, Snapshot, Unreadable};
-use crate::node::Node;
-use crate::node::mailbox::ToWorker;
-use crate::os::files;
+use crate::backup;
+use crate::base::error::Error;
+use crate::base::os::files;
+use crate::cluster::mailbox::ToWorker;
+use crate::pipeline::Host;
 use crate::tools::backup::{unreachable_majority, with_restarts};
 use crate::tools::client::Client;
 use crate::tools::copy::{OnExisting, Selection, ServerSink, copy_snapshot, display_key, write_rdb};
+use crate::types::rdb::output::Dialect;
+use crate::types::rdb::{Item, Snapshot, Unreadable};
 
 const EVERYTHING: Selection<'static> = Selection { only_database: None, database_syntax: "", pattern: None };
 
@@ -34,12 +35,12 @@ pub(crate) fn is_foreign(path: &Path, data: &Path) -> bool {
     path.is_file() && fingerprint(path).ok() != std::fs::read(data.join(FINGERPRINT)).ok()
 }
 
-fn remember(node: &Node, path: &Path) -> Result<(), Error> {
+fn remember(node: &Host, path: &Path) -> Result<(), Error> {
     let to = node.options.data.join(FINGERPRINT);
     fingerprint(path).and_then(|bytes| files::replace_durably(&to, &bytes)).map_err(|why| Error::File(to, why))
 }
 
-fn connect(node: &Node) -> Result<Client, Error> {
+fn connect(node: &Host) -> Result<Client, Error> {
     let (own, served) = UnixStream::pair().map_err(Error::Thread)?;
     served.set_nonblocking(true).map_err(Error::Thread)?;
     node.send_to_worker(node.workers() - 1, ToWorker::AcceptOwn(served));
@@ -47,7 +48,7 @@ fn connect(node: &Node) -> Result<Client, Error> {
 }
 
 /// Writes all keys of the cluster to a file. Returns their number, and a line for each kind of loss.
-pub(crate) fn save(node: &Node, path: &Path) -> Result<(u64, Vec<String>), Error> {
+pub(crate) fn save(node: &Host, path: &Path) -> Result<(u64, Vec<String>), Error> {
     let mut start = [0; 5];
     if File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
         && ![b"REDIS", b"VALKE"].contains(&&start)
@@ -62,12 +63,12 @@ pub(crate) fn save(node: &Node, path: &Path) -> Result<(u64, Vec<String>), Error
         return Err(Error::Setting(path.display().to_string(), why));
     }
     if is_foreign(path, &node.options.data) {
-        let kept = path.with_added_extension(format!("before-{}", crate::os::clock::wall_ms()));
+        let kept = path.with_added_extension(format!("before-{}", crate::base::os::clock::wall_ms()));
         files::rename_durably(path, &kept).map_err(|why| Error::File(kept.clone(), why))?;
         tracing::warn!("this node has not loaded or saved {}, which is kept as {}", path.display(), kept.display());
     }
-    let dialect = Dialect::of_target(node.snapshots.borrow().target);
-    let on_frozen = || node.snapshots.send_modify(|state| state.is_frozen = true);
+    let dialect = Dialect::of_target(backup::state(node).snapshots.borrow().target);
+    let on_frozen = || backup::state(node).snapshots.send_modify(|state| state.is_frozen = true);
     let outcome = with_restarts(|| write_rdb(&mut client, EVERYTHING, path, dialect, &on_frozen))?;
     outcome.caveats.lines().for_each(|caveat| tracing::warn!("{caveat}"));
     remember(node, path)?;
@@ -102,7 +103,7 @@ pub(crate) fn obstacle(path: &Path) -> Result<Option<String>, Error> {
 }
 
 /// Removes all keys and functions, and loads those of a file, if one is given. Returns the number of keys.
-pub(crate) fn load(node: &Node, path: Option<&Path>) -> Result<u64, Error> {
+pub(crate) fn load(node: &Host, path: Option<&Path>) -> Result<u64, Error> {
     let mut client = connect(node)?;
     ["FLUSHALL", "FUNCTION FLUSH"].into_iter().try_for_each(|line| client.call_line(line).map(drop))?;
     let Some(path) = path else { return Ok(0) };

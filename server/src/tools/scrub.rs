@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Client, ServerOptions, named, number_in};
 use crate::tools::cluster::{Member, members};
 use crate::tools::progress::bar;
@@ -12,7 +12,7 @@ use crate::tools::table::{Table, print};
 
 /// The flags of `dotted scrub`.
 #[derive(Args, Clone, Debug)]
-pub struct ScrubOptions {
+pub(crate) struct ScrubOptions {
     /// Scrub only the node given with --node, instead of every member.
     #[arg(long)]
     only_this: bool,
@@ -31,7 +31,7 @@ const POLL_TIME: Duration = Duration::from_secs(1);
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`] for the node given with `--node`; [`Error::NotWell`] if a member could
 /// not start its scrub, or found damage that only a restart repairs.
-pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
+pub(crate) fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
     let mut table = Table::new(["NODE", "SCRUB"]);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::command::dot::anti_entropy::BEHIND_EVENTS;
-use crate::error::Error;
+use crate::admin::dot::anti_entropy::BEHIND_EVENTS;
+use crate::base::error::Error;
 use crate::tools::client::{Client, ServerOptions, argv_of, field, info_field, items, number_in, text};
 use crate::tools::cluster::{is_alive, nodes, total, unreachable_nodes};
 use crate::tools::layout::node_cells;
@@ -17,7 +17,7 @@ pub(super) const SETTINGS_ADVICE: &str = "use DOT.CONFIG SET, or give all nodes 
 
 /// The flags of `dotted status`.
 #[derive(Args, Clone, Debug)]
-pub struct StatusOptions {
+pub(crate) struct StatusOptions {
     /// Check only that this node responds. Use it for liveness probes, which should not fail because another node is
     /// down, or because this one is paused or has as many clients as it takes.
     #[arg(long)]
@@ -37,7 +37,7 @@ pub struct StatusOptions {
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the queried node has lost data or found damaged
 /// records, a member is unreachable or far behind, or a partition is bootstrapping or has too few copies.
-pub fn status(options: &StatusOptions) -> Result<(), Error> {
+pub(crate) fn status(options: &StatusOptions) -> Result<(), Error> {
     if options.alive {
         return check_alive(&options.server);
     }
@@ -105,7 +105,6 @@ impl Report<'_> {
              {keys} keys, placement {placement}\n{table}BEHIND and AHEAD count events relative to this node (*), as of \
              each member's last report. Some lag is normal while clients write.\n"
         ));
-        // Earlier releases report no number.
         if let Ok(keys @ 1..) = self.info("conflict_keys").parse::<u64>() {
             print(format_args!("keys with conflicts: {keys}; `dotted conflicts` shows and resolves them\n"));
         }
@@ -138,7 +137,6 @@ impl Report<'_> {
         let bootstrapping = total(self.layout, "filling");
         if bootstrapping > 0 {
             let fault = format!("{bootstrapping} partition replicas are bootstrapping");
-            // Earlier releases report no progress.
             let progress = self.info("bootstrap_progress");
             faults.push(if progress.is_empty() { fault } else { format!("{fault} ({progress})") });
         }

@@ -2,7 +2,9 @@
 
 use std::io::Write as _;
 
-use crate::cold;
+use tabwriter::TabWriter;
+
+use crate::base::cold;
 
 /// A table with `N` columns; the first row is its heading.
 pub(super) struct Table<const N: usize>(Vec<[String; N]>);
@@ -33,13 +35,10 @@ impl<const N: usize> Table<N> {
 
 impl<const N: usize> std::fmt::Display for Table<N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let width = |column: usize| self.0.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..N).map(width).collect();
-        for row in &self.0 {
-            let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-            writeln!(f, "{}", cells.join("  ").trim_end())?;
-        }
-        Ok(())
+        let mut aligned = TabWriter::new(Vec::new());
+        aligned.write_all(self.tab_separated().as_bytes()).map_err(|_| std::fmt::Error)?;
+        let aligned = aligned.into_inner().map_err(|_| std::fmt::Error)?;
+        String::from_utf8_lossy(&aligned).lines().try_for_each(|line| writeln!(f, "{}", line.trim_end()))
     }
 }
 

@@ -7,12 +7,12 @@ use clap::Args;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
-use crate::error::Error;
-use crate::net::tls;
+use crate::base::error::Error;
+use crate::base::net::tls;
 
 /// The TLS flags of a tool: the CA that it trusts, and its client certificate.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// The CA certificate that verifies the server (PEM). Required with rediss://.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use crate::acl::tokens::{Prefixes, sign};
-use crate::config::DEFAULT_CLAIM;
-use crate::error::Error;
-use crate::os::clock::wall_ms;
+use crate::access::tokens::{Prefixes, sign};
+use crate::base::config::DEFAULT_CLAIM;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
 use crate::tools::table::print;
 
 /// The options of `dotted token`.
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("grant").required(true).multiple(true))]
-pub struct TokenOptions {
+pub(crate) struct TokenOptions {
     /// The file with the shared secret that the nodes were given as --sync-keys.
     #[arg(long, value_name = "FILE")]
     sync_keys: PathBuf,
@@ -51,7 +51,7 @@ pub struct TokenOptions {
 ///
 /// # Errors
 /// [`Error::File`] or [`Error::Setting`] if the file holds no usable secret.
-pub fn token(options: &TokenOptions) -> Result<(), Error> {
+pub(crate) fn token(options: &TokenOptions) -> Result<(), Error> {
     let mut claims = json!({
         "sub": options.user.as_deref().unwrap_or_default(),
         "exp": wall_ms() / 1_000 + u64::from(options.ttl),

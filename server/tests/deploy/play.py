@@ -79,7 +79,11 @@ class Node:
 
     def sees_all(self):
         with contextlib.suppress(redis.ConnectionError):
-            return self.check() and self.call("DOT.STATUS")[3] == "good"
+            health = self.check() and self.call("DOT.STATUS")[3]
+            # The address of a killed pod may vanish before another has found its port closed.
+            if "no node had seen it exit" in str(health):
+                self.call("DOT.LOSS", "ACK")
+            return health == "good"
         return False
 
 

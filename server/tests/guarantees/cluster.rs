@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex};
 
 use clap::{Args as _, FromArgMatches as _};
 use replica::{
-    Action, Actor, Answer, Brief, ByteString, Change, ClusterId, Core, Event, Evictable, Incarnation, Member, Members,
-    Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Presence, Request, RequestId, Settings, TICK_MS,
-    Ticket, View,
+    Action, Actor, Answer, Brief, ByteString, Change, ClusterId, Core, Event, Evictable, HistoryEntry, Incarnation,
+    Member, Members, Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Presence, Request, RequestId,
+    Settings, TICK_MS, Ticket, View,
 };
-use server::command::{self, Arguments};
-use server::config::ServeOptions;
-use server::dump::{Contents, Dump};
-use server::gather::Step;
-use server::node::Node;
-use server::procedures::Commands;
-use server::resp::Reply;
-use server::session::Session;
+use server::ServeOptions;
+use server::internals::Commands;
+use server::internals::Host;
+use server::internals::Session;
+use server::internals::Step;
+use server::internals::resp::Reply;
+use server::internals::{self, Arguments};
+use server::internals::{Contents, Dump};
 
 use crate::disk::Disk;
 use crate::network::{Kind, Link, Network, plain};
@@ -55,10 +55,10 @@ static PLACEMENTS: Mutex<BTreeMap<usize, View>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
     /// Handlers take their settings from a node. Its own workers stay idle.
-    pub static NODE: Arc<Node> = {
+    pub static NODE: Arc<Host> = {
         let flags = ["dotted", "--in-memory", "--one-slot", "--workers", "1", "--listen", "127.0.0.1:0"];
         let matches = ServeOptions::augment_args(clap::Command::new("dotted")).get_matches_from(flags);
-        Node::start(ServeOptions::from_arg_matches(&matches).unwrap()).unwrap().node
+        internals::host(&server::Node::start(ServeOptions::from_arg_matches(&matches).unwrap()).unwrap().node)
     };
     static NEXT_INCARNATION: Cell<u32> = const { Cell::new(1) };
     static VIEWS: RefCell<Views> = RefCell::default();
@@ -83,7 +83,7 @@ fn placement(size: usize) -> View {
     };
     // A node that says that it holds the partition without owning it would count as a former owner.
     let make = || {
-        let owners = with(&|_| true).replicas(NODE.with(|node| node.slots.partition_of(b"k"))).serving.clone();
+        let owners = with(&|_| true).replicas(NODE.with(|node| internals::partition_of(b"k", node))).serving.clone();
         with(&|node| owners.contains(&node))
     };
     PLACEMENTS.lock().unwrap().entry(size).or_insert_with(make).clone()
@@ -115,6 +115,8 @@ pub struct Batch {
     /// The time of the cluster, which has no skew.
     pub now_ms: u64,
     pub changes: Vec<Change>,
+    /// The entries that it has added to the history. Their events are not among the changes.
+    pub kept: Vec<HistoryEntry>,
     /// Did it remove what had expired, without a command?
     pub is_sweep: bool,
 }
@@ -131,7 +133,7 @@ pub struct Outcome {
 
 /// The last three nodes own the one partition, in their order.
 pub struct Cluster {
-    pub node: Arc<Node>,
+    pub node: Arc<Host>,
     pub partition: PartitionId,
     /// Another partition with the same owners, for keys that move.
     pub spare: PartitionId,
@@ -186,7 +188,7 @@ impl Cluster {
     pub fn with(skews_ms: &[u64], zones: usize, paths: Paths, settings: Settings) -> Self {
         let settings = Settings { expiry_grace_ms: GRACE_MS, ..settings };
         let (node, size) = (NODE.with(Arc::clone), skews_ms.len());
-        let (partition, all) = (node.slots.partition_of(b"k"), (0..size).map(id).collect::<Vec<_>>());
+        let (partition, all) = (internals::partition_of(b"k", &node), (0..size).map(id).collect::<Vec<_>>());
         let owners = view(id(0), size, all.clone(), Zones::new()).replicas(partition).serving.clone();
         let whole = view(id(0), size, all.clone(), Zones::new());
         let spare =
@@ -344,7 +346,7 @@ impl Cluster {
         self.end_turn(node, actions);
         let changes = self.batches.pop().map_or(Vec::new(), |batch| batch.changes);
         self.deliver();
-        Batch { node, wall_ms: now.wall_ms, now_ms: now.mono_ms, changes, is_sweep: false }
+        Batch { node, wall_ms: now.wall_ms, now_ms: now.mono_ms, changes, kept: Vec::new(), is_sweep: false }
     }
 
     /// Lets time pass, and gives what the nodes have removed by themselves.
@@ -502,7 +504,9 @@ impl Cluster {
         | Message::DeltaWritten(.., changes)
         | Message::Relay(.., changes) = message
             && changes.iter().all(|change| change.dot.actor == self.replicas[node].actor)
-            && let changes = Vec::from_iter(changes.iter().filter(|change| !is_retraction(change)).cloned())
+            && let kept = changes.iter().filter_map(history_entry).collect()
+            && let changes =
+                Vec::from_iter(changes.iter().filter(|it| !is_retraction(it) && !is_of_history(it)).cloned())
             && !changes.is_empty()
             && self.batches.iter().all(|batch| batch.changes != changes)
         {
@@ -517,7 +521,7 @@ impl Cluster {
                 return;
             }
             let (wall_ms, now_ms) = (self.wall_ms(node), self.now_ms);
-            self.batches.push(Batch { node, wall_ms, now_ms, changes, is_sweep });
+            self.batches.push(Batch { node, wall_ms, now_ms, changes, kept, is_sweep });
         }
     }
 
@@ -566,7 +570,7 @@ impl Cluster {
         self.reply_on(node, words, |node| {
             let mut session = Session::without_connection();
             for command in [&select].into_iter().chain(before) {
-                let _ = command::run(&Arguments::kept(command), &mut session, node);
+                let _ = internals::begin(&Arguments::kept(command), &mut session, node);
             }
             session
         })
@@ -592,27 +596,35 @@ impl Cluster {
     /// Sends a device's pull or push for the key `k`, and returns the answer or the error.
     pub fn for_device(&mut self, node: usize, is_push: bool, request: Vec<u8>) -> Result<Vec<u8>, String> {
         let words = [if is_push { "DOT.PUSH" } else { "DOT.PULL" }.into(), "k".into(), request.into()];
-        match self.reply_on(node, &words, |node| command::device_session(b"k", is_push, node)) {
+        match self.reply_on(node, &words, |node| internals::device_session(b"k", is_push, node)) {
             Reply::Bulk(answer) => Ok(answer.into()),
             other => Err(format!("{other:?}")),
         }
     }
 
-    fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Arc<Node>) -> Session) -> Reply {
+    fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Arc<Host>) -> Session) -> Reply {
         self.node.assume_view(self.view(node));
         let mut session = session(&self.node);
         session.quorums.locality = (self.zones > 1).then_some(replica::Locality::Zone);
         let arguments = Arguments::kept(words);
-        let server = Arc::clone(&self.node);
-        let mut step = if self.paths.short {
-            command::run_short(&arguments, &mut session, &server, &mut |request| self.submit_short(node, *request))
-        } else {
-            command::run(&arguments, &mut session, &server)
+        let mut step = match internals::begin(&arguments, &mut session, &self.node) {
+            Step::Short(request, short) if self.paths.short => {
+                let partition = request.partition;
+                return match self.submit_short(node, *request) {
+                    Ok(brief) => short.reply_to_brief(partition, brief),
+                    Err(answer) => short.reply_to_answer(partition, *answer, &self.node),
+                };
+            }
+            step => step,
         };
         loop {
-            step = match step {
+            step = match step.expanded() {
                 Step::Reply(reply) => return reply,
                 Step::Ask(requests, finish) => finish(self.submit(node, requests), &self.node),
+                Step::Compute(work, finish) => {
+                    work();
+                    finish(Vec::new(), &self.node)
+                }
                 _ => panic!("a session without a connection does not wait"),
             };
         }
@@ -658,6 +670,15 @@ fn is_retraction(change: &Change) -> bool {
     change.place.key().is_some_and(|key| key.ends_with(b"\xff\0removed"))
 }
 
+fn is_of_history(change: &Change) -> bool {
+    change.place.key().is_some_and(|key| key.ends_with(b"\xff\0history"))
+}
+
+fn history_entry(change: &Change) -> Option<HistoryEntry> {
+    let crdt::Content::Value { bytes, .. } = &change.entry.as_ref()?.content else { return None };
+    is_of_history(change).then(|| HistoryEntry::decode(bytes).unwrap())
+}
+
 fn is_reset(change: &Change) -> bool {
     let has_no_label = |entry| crdt::rules::Label::all(&change.dot, entry).next().is_none();
     change
@@ -666,8 +687,10 @@ fn is_reset(change: &Change) -> bool {
         .is_some_and(|entry| matches!(entry.content, crdt::Content::Reset { .. }) && has_no_label(entry))
 }
 
-pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {
-    disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)))
+pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Host>) -> Core {
+    let mut core = disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)));
+    internals::keep_history(&mut core, node);
+    core
 }
 
 /// A reply without its nesting. Of an error only the code is kept.

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use meter::Costs;
 use nodes::Nodes;
-use server::command::{self, KeySpec};
-use server::resp::Reply;
+use server::internals::resp::Reply;
+use server::internals::{self, KeySpec};
 
 const SMALL: usize = 20;
 const LARGE: usize = 100 * SMALL;
@@ -212,10 +212,12 @@ fn costs_after_a_restart_grow_as_in_redis() {
 fn every_command_with_a_key_has_a_row() {
     let Reply::Array(names) = Nodes::new(1).run("COMMAND LIST") else { panic!("no list of commands") };
     let with_rows: BTreeSet<_> = rows().iter().map(Row::name).collect();
-    let commands: Vec<_> =
-        names.iter().filter_map(|name| if let Reply::Bulk(name) = name { command::find(name) } else { None }).collect();
+    let commands: Vec<_> = names
+        .iter()
+        .filter_map(|name| if let Reply::Bulk(name) = name { internals::find(name) } else { None })
+        .collect();
     assert!(commands.len() > 250, "{}", commands.len());
-    let has_key = |command: &&&command::Command| command.keys != KeySpec::Fixed(0, 0, 0) && command.group != "pubsub";
+    let has_key = |command: &&&internals::Command| command.keys != KeySpec::Fixed(0, 0, 0) && command.group != "pubsub";
     let lacking: Vec<_> =
         commands.iter().filter(has_key).map(|command| command.name).filter(|name| !with_rows.contains(name)).collect();
     assert!(lacking.is_empty(), "{lacking:?}");

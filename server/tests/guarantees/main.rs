@@ -17,6 +17,7 @@ mod moves;
 mod network;
 mod no_edit_lost;
 mod paths;
+mod pipelines;
 mod scenario;
 mod spec;
 mod whole_documents;
@@ -121,10 +122,11 @@ fn scenario_generator_covers_every_write_command() {
     let all = Cluster::new(&[0; 3], 1).run(0, "ACL CAT write").reply;
     assert!(all.len() > 90);
     // Libraries of functions are no keys, PFMERGE sends DOT.PFJOIN, and SWAPDB is refused. documents.rs has documents.
+    // The commands of history have their oracle in `processes/history.rs`.
     let is_of_keys = |name: &&String| {
         !name.starts_with("function|")
             && !name.starts_with("json.")
-            && !["dot.pfjoin", "dot.push", "swapdb"].contains(&name.as_str())
+            && !["dot.pfjoin", "dot.push", "dot.restore", "dot.forget", "dot.undo", "swapdb"].contains(&name.as_str())
     };
     let missing: Vec<&String> = all.iter().filter(is_of_keys).filter(|name| !generated.contains(*name)).collect();
     assert!(missing.is_empty(), "add {missing:?} to generate.rs and spec/commands.rs");
@@ -160,6 +162,17 @@ fn sketches_reply_as_the_specification_says() {
         let command = rng.choice(commands).unwrap().replace('#', "{t}p0");
         vec![Line::Run { node, command, reply: None }]
     });
+}
+
+#[test]
+fn copy_of_a_sketch_has_the_elements_that_the_sketch_counts() {
+    for (concurrent, count) in [("DEL p", 1), ("PFADD p r", 3)] {
+        for copy in ["RENAME p o", "COPY p o REPLACE"] {
+            let before = format!("== copy 3\na: PFADD p p\ncut a\na: PFADD p q\nb: {concurrent}\nheal");
+            let scenario = Scenario::parse(&format!("{before}\nc: {copy}\nc: PFCOUNT o => {count}"));
+            scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+        }
+    }
 }
 
 #[test]

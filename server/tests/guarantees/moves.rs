@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 use futures_util::FutureExt as _;
 use replica::{Answer, ByteString, Failure, Namespace, Operation, PartitionId, Request, View};
-use server::command::{Mover, Transport};
+use server::internals::{Mover, Transport};
 
 use crate::cluster::Cluster;
 use crate::scenario::{Line, SETTLE_MS, Scenario};

@@ -1,21 +1,32 @@
 //! The links between the nodes of a simulated cluster. By default they deliver every message at once and in order.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use replica::{Capabilities, Message, NodeId};
+use replica::{Delivery, Message, NodeId, Page};
 
 /// The longest extra delay of a message that is late. It is well below the timeout of a request.
 const LATE_MS: u64 = 400;
 
-/// The messages that a node without bundles and causal order is sent instead. Match on these, and deliver the original.
+/// The simplest messages that say the same, without bundles and dependencies. Match on these, and deliver the original.
 pub fn plain(from: NodeId, message: &Message) -> Vec<Message> {
-    if let Message::Bundle(bundle) = message {
-        return bundle.to_messages(from).iter().flat_map(|message| plain(from, message)).collect();
-    }
-    let capabilities = Capabilities((2 * Capabilities::DOCUMENTS.0 - 1) | Capabilities::PATCHES.0);
-    Vec::from_iter(message.understood(capabilities).map(Cow::into_owned))
+    let simplest = match message.clone() {
+        Message::Bundle(bundle) => return bundle.to_messages(from).iter().flat_map(|it| plain(from, it)).collect(),
+        Message::Term(..) | Message::Detour(..) | Message::Handover(..) | Message::Surveyed(..) => return Vec::new(),
+        Message::OrderedDelta(partition, delivery, _, changes) => match delivery {
+            Delivery::Acknowledge(ticket, level) => Message::Delta(ticket, partition, level, changes),
+            Delivery::AcknowledgeTo(to, ticket, level) => Message::DeltaFor(to, ticket, partition, level, changes),
+            Delivery::Written(ticket, level, written) => {
+                Message::DeltaWritten(ticket, partition, level, written, changes)
+            }
+            _ => Message::Relay(partition, Vec::new(), changes),
+        },
+        Message::DeltaWaiting(ticket, partition, level) => Message::DeltaHeld(ticket, partition, level),
+        Message::PageWithNeeds(partition, Page::Missing(missing), _) => Message::Missing(partition, missing),
+        Message::PageWithNeeds(partition, Page::Range(range), _) => Message::Streamed(partition, range),
+        other => other,
+    };
+    vec![simplest]
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

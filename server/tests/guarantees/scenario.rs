@@ -342,11 +342,16 @@ impl Run {
         let given = normalize(command, outcome.reply.clone());
         let swaps = self.cluster.database == 1;
         let mut side = self.side(node, at_ms + outcome.offset_ms, &changes);
+        let hidden = side.hidden_values();
         let expected = if swaps { side.reply_in_database_1(command, &given) } else { side.reply(command, &given) };
         for expected in [&expected[..]].into_iter().chain(documented) {
             if expected.len() != given.len() || !expected.iter().zip(&given).all(|(x, y)| is_same(command, x, y)) {
                 return Err((expected.to_vec(), given));
             }
+        }
+        let kept: Vec<_> = outcome.batches.iter().flat_map(|batch| &batch.kept).collect();
+        if let Some(lost) = side.unaccounted(&hidden, command, &kept) {
+            return Err((vec![format!("{lost} in the history")], given));
         }
         self.check_sweeps(after)
     }

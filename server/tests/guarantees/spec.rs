@@ -9,6 +9,7 @@ mod eviction;
 mod expiry;
 mod fields;
 mod sketches;
+mod unread;
 
 use std::collections::{BTreeMap, BTreeSet};
 

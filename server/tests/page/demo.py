@@ -57,6 +57,8 @@ with sync_playwright() as playwright:
     for name, value, other in [("a", "milk", "bread"), ("b", "bread", "milk"), ("c", "bread", "milk")]:
         expect(card(name, "cart")).to_contain_text(value)
         expect(card(name, "cart")).not_to_contain_text(other)
+    column("a").get_by_role("button", name="SET lock").click()
+    expect(demo.locator("#log li").first).to_contain_text("NOQUORUM")
     expect(demo.locator("#step")).to_contain_text("heal the netsplit")
     assert_fits(demo, "demo-split")
 

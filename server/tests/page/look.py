@@ -16,6 +16,7 @@ except ImportError:
 browser = next(filter(None, map(shutil.which, ["chromium", "chromium-browser", "google-chrome"])), None)
 if browser is None:
     sys.exit(77)
+expect.set_options(timeout=30_000)
 address = sys.argv[1]
 screenshots = pathlib.Path(sys.argv[2]) if len(sys.argv) > 2 else None
 

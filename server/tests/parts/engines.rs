@@ -1,4 +1,4 @@
-//! What every engine promises (see `server::engine`), tried on each of them.
+//! What every engine promises (see `server::internals::engine`), tried on each of them.
 #![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
 
 mod bit_flips;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use quickcheck::{Gen, QuickCheck};
-use server::engine::{EVERYTHING, Engine, EngineKind, KeyRange, Sync, mend, open};
+use server::internals::engine::{EVERYTHING, Engine, EngineKind, KeyRange, Sync, mend, open};
 
 use store::{Batch, KINDS, ON_DISK, Records, all, all_back, apply, must_open, write};
 
@@ -223,7 +223,7 @@ fn copy_with_truncated_log(from: &Path, to: &Path, cut: u64) -> std::io::Result<
                 let target = target.join(name);
                 std::fs::copy(&path, &target)?;
                 let is_journal = target.extension().is_some_and(|end| end == "log");
-                journal = journal.max(Some(target).filter(|_| is_journal));
+                journal = journal.max(is_journal.then_some(target));
             }
         }
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crdt::{Content, Decimal, Mark, Tally};
+use replica::Capabilities;
 use replica::{
     AckLevel, Actor, Answer, ByteString, CellId, CellKind, Change, ClockNote, Cluster, ClusterId, Compared, Comparison,
     Context, Cursor, Delivery, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Member,
@@ -15,9 +16,9 @@ use replica::{
     PeerEntropy, Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, SurveyAnswer, Ticket, Write,
     Written,
 };
-use server::fault::Faults;
-use server::peer::{Capabilities, Hello, Lane, PeerFrame, Reply, Versions, Welcome};
-use server::pubsub::Topic;
+use server::internals::peer::Faults;
+use server::internals::peer::Topic;
+use server::internals::peer::{Hello, Lane, PeerFrame, Reply, Versions, Welcome};
 use uuid::Uuid;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/format/peer-11.txt");
@@ -170,7 +171,6 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         residual: Context::new(),
         noted: vec![(Place::Key(bytes()), context())],
     };
-    let read = Request::new(partition, b"cart", Operation::Read(cells.clone()));
     let core = |message| PeerFrame::Core(Box::new(message));
     let mut frames: Vec<(&str, PeerFrame)> = Vec::new();
     for (name, write) in writes() {
@@ -206,7 +206,6 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
             )),
         ),
         ("forwarded-failed", core(Message::Forwarded(ticket, partition, Answer::Failed(failed)))),
-        ("forward-read", core(Message::ForwardRead(ticket, read, 9))),
         ("delta", core(Message::Delta(ticket, partition, AckLevel::Memory, vec![change()]))),
         ("delta-held", core(Message::DeltaHeld(ticket, partition, AckLevel::Disk))),
         ("delta-refused", core(Message::DeltaRefused(ticket, partition))),
@@ -339,13 +338,13 @@ fn bytes(hex: &str) -> Vec<u8> {
 #[test]
 fn peer_frames_encode_and_decode_as_in_the_golden_file() {
     let (hello, replies) = handshake();
-    let mut now: Vec<(&str, String)> = vec![("hello", hex(&postcard::to_allocvec(&hello).unwrap()))];
+    let mut now: Vec<(&str, String)> = vec![("hello", hex(&postcard::to_vec(&hello).unwrap()))];
     now.extend(
         ["welcome", "refused", "in-use"]
             .into_iter()
-            .zip(replies.iter().map(|reply| hex(&postcard::to_allocvec(reply).unwrap()))),
+            .zip(replies.iter().map(|reply| hex(&postcard::to_vec(reply).unwrap()))),
     );
-    now.extend(frames().into_iter().map(|(name, frame)| (name, hex(&postcard::to_allocvec(&frame).unwrap()))));
+    now.extend(frames().into_iter().map(|(name, frame)| (name, hex(&postcard::to_vec(&frame).unwrap()))));
     let text: String = now.iter().map(|(name, hex)| format!("{name} {hex}\n")).collect();
     if std::env::var_os("DOTTED_WRITE_FORMAT").is_some() {
         std::fs::create_dir_all(std::path::Path::new(FILE).parent().unwrap()).unwrap();
@@ -359,7 +358,7 @@ fn peer_frames_encode_and_decode_as_in_the_golden_file() {
     for line in kept.lines().skip(4) {
         let (name, hex) = line.split_once(' ').unwrap();
         let frame: PeerFrame = postcard::from_bytes(&bytes(hex)).unwrap_or_else(|why| panic!("{name}: {why}"));
-        assert_eq!(postcard::to_allocvec(&frame).unwrap(), bytes(hex), "{name}");
+        assert_eq!(postcard::to_vec(&frame).unwrap(), bytes(hex), "{name}");
     }
     assert_eq!(
         postcard::from_bytes::<Hello>(&bytes(kept.lines().next().unwrap().split_once(' ').unwrap().1)).unwrap(),

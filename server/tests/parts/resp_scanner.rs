@@ -1,6 +1,6 @@
 //! What the scanner promises, one sentence a test.
 
-use server::resp::{Access, Limits, ProtocolError, Scan, Scanner};
+use server::internals::resp::{Access, Limits, ProtocolError, Scan, Scanner};
 
 const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nvalue\r\n";
 

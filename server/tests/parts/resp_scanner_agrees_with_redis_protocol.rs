@@ -10,7 +10,7 @@
 
 use quickcheck::{Arbitrary, Gen, QuickCheck};
 use redis_protocol::resp2::{decode::decode, types::OwnedFrame};
-use server::resp::{ProtocolError, Scan, Scanner};
+use server::internals::resp::{ProtocolError, Scan, Scanner};
 
 use crate::resp_client::request;
 

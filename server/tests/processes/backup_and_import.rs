@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::support::{
-    Client, Process, Redis, Value, dotted, error_of, in_memory, sibling_values, stdout_of, three_nodes, until_synced,
+    Client, Process, Redis, Value, dotted, error_of, in_memory, sibling_values, stdout_of, until_synced,
 };
 
 const KEYS: usize = 150;
@@ -81,7 +81,7 @@ fn cells(client: &mut Client, key: &str) -> Vec<Vec<Vec<u8>>> {
 #[ignore = "long: needs an optimized server"]
 fn backup_and_import_preserve_random_data_with_siblings() {
     let (data, mut rng) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(36));
-    let nodes = three_nodes(data.path());
+    let nodes = crate::support::three_nodes_with(data.path(), &["--conditional-quorum", "0"]);
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
     write(&mut a, &mut rng);
     until_synced(&nodes.each_ref());

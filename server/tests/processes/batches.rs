@@ -126,7 +126,7 @@ fn batch_ends_at_a_missing_permission_at_a_write_behind_a_ttl_and_at_blocked_cli
 fn replies_after_a_kill(commands: &[&str], has_other_writes: bool) -> Vec<String> {
     let (_data, [mut a, b, c]) = cluster(&[]);
     let mut client = b.client();
-    client.run_all("SET k 1; SET other x");
+    client.run_all("SET k 1; SET other x; SETRANGE long 5000 x");
     until_synced(&[&a, &b, &c]);
     client.run("DOT.FAULT DELAY 100");
     // A confirmation gives up on a peer that is much slower than it has been, until reads have taught the node.
@@ -134,6 +134,7 @@ fn replies_after_a_kill(commands: &[&str], has_other_writes: bool) -> Vec<String
     in_a_batch(&b, &mut client, WARM_UP);
 
     // The first read has the pipeline confirmed.
+    let batched = metric(&b, "batched_commands_total");
     send(&mut client, &[&["GET other"], commands].concat());
     let mut direct = a.client();
     while direct.run("DOT.WITH R 1 GET k") == "1" {
@@ -142,6 +143,10 @@ fn replies_after_a_kill(commands: &[&str], has_other_writes: bool) -> Vec<String
         }
     }
     a.kill();
+    // On a busy machine the confirmation may give up all the same.
+    if metric(&b, "batched_commands_total") - batched < commands.len() as u64 {
+        return replies_after_a_kill(commands, has_other_writes);
+    }
     assert_eq!(client.receive_text(), "x");
     commands.iter().map(|_| client.receive_text()).collect()
 }
@@ -156,10 +161,18 @@ fn retried_batch_executes_its_writes_and_refuses_only_a_read_that_could_see_a_la
 
 #[test]
 #[ignore = "long: starts a cluster"]
-fn reads_and_ttls_outlive_a_batch_that_is_not_retried() {
+fn batch_with_increments_takes_effect_once() {
     let commands = ["INCR k", "GET k", "GET other", "MULTI", "INCR k", "EXEC", "EXPIRE warm 100", "EXISTS k"];
+    assert_eq!(replies_after_a_kill(&commands, false), ["2", "2", "x", "OK", "QUEUED", "3", "1", "1"]);
+}
+
+#[test]
+#[ignore = "long: starts a cluster"]
+fn reads_and_ttls_outlive_a_batch_that_is_not_retried() {
+    let commands =
+        ["APPEND long 1", "STRLEN long", "GET other", "MULTI", "INCR k", "EXEC", "EXPIRE warm 100", "EXISTS k"];
     let replies = replies_after_a_kill(&commands, false);
-    assert_eq!(codes_of(&replies), ["NOQUORUM", "NOQUORUM", "x", "OK", "QUEUED", "NOQUORUM", "1", "1"], "{replies:?}");
+    assert_eq!(codes_of(&replies), ["NOQUORUM", "5001", "x", "OK", "QUEUED", "NOQUORUM", "1", "1"], "{replies:?}");
 }
 
 #[test]

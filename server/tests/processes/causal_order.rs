@@ -16,7 +16,7 @@ const ACCOUNTS: [&str; 3] = ["ann", "bob", "cy"];
 const HASH: &str = "{bank}";
 const STRINGS: [&str; 3] = ["{bank}ann", "{bank}bob", "{bank}cy"];
 
-const TRANSFER: &str = "
+const TRANSFER: &str = "#!lua flags=allow-stale
     redis.call('HINCRBY', KEYS[1], ARGV[1], -ARGV[3])
     redis.call('DECRBY', KEYS[2], ARGV[3])
     redis.call('HINCRBY', KEYS[1], ARGV[2], ARGV[3])

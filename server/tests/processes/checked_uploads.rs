@@ -65,7 +65,7 @@ fn wait_settled(document: &Document) {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn refused_member_is_taken_back_and_listed_while_the_other_edits_arrive() {
+fn refused_edit_is_taken_back_whole_and_listed_while_the_other_edits_arrive() {
     let data = tempfile::tempdir().unwrap();
     let node = checking_node(data.path());
     let mut redis = node.client();
@@ -73,7 +73,8 @@ fn refused_member_is_taken_back_and_listed_while_the_other_edits_arrive() {
     let (client, report) = open(&data.path().join("ann"), options_of("inspector", &node), "report:1");
     report.wait_synced(TIMEOUT).unwrap();
     let events = report.subscribe();
-    report.edit(|it| it.key("approved").set(true).and(it.key("visits").add(1))).unwrap();
+    report.edit(|it| it.key("approved").set(true).and(it.key("by").set("Ann"))).unwrap();
+    report.edit(|it| it.key("visits").add(1)).unwrap();
     wait_settled(&report);
 
     assert_eq!(redis.run("JSON.GET report:1"), r#"{"approved":false,"visits":1}"#);
@@ -87,7 +88,10 @@ fn refused_member_is_taken_back_and_listed_while_the_other_edits_arrive() {
     let client = Client::open(data.path().join("ann"), options_of("inspector", &node).offline()).unwrap();
     let [(key, edit)] = &client.rejected().unwrap()[..] else { panic!("one edit is listed after a restart") };
     assert_eq!((key.as_str(), edit.reason.as_str()), ("report:1", "Only a manager approves a report."));
-    assert_eq!(edit.to_json()["changes"], json!([{"path": ["approved"], "old": false, "new": true}]));
+    assert_eq!(
+        edit.to_json()["changes"],
+        json!([{"path": ["approved"], "old": false, "new": true}, {"path": ["by"], "new": "Ann"}])
+    );
     assert!(client.dismiss_rejected(key, &edit.id).unwrap());
     assert!(client.rejected().unwrap().is_empty());
 
@@ -222,6 +226,58 @@ fn edits_that_a_deletion_has_stranded_or_the_app_has_given_up_are_listed() {
     let all = client.rejected().unwrap();
     let found: Vec<_> = all.iter().map(|(_, edit)| (edit.cause, edit.changes[0].new.clone())).collect();
     assert_eq!(found, [(RejectionCause::Deleted, Some(json!(2))), (RejectionCause::Refused, Some(json!(2)))]);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn edits_of_several_documents_are_checked_in_their_order() {
+    let data = tempfile::tempdir().unwrap();
+    let node = checking_node(data.path());
+    load_check(&node, "redis.call('RPUSH', 'order', cjson.decode(args[1]).changes[1].new)");
+    let directory = data.path().join("ann");
+    let client = Client::open(&directory, options_of("inspector", &node).offline()).unwrap();
+    let mut random = fastrand::Rng::with_seed(1);
+    for step in 0..60 {
+        client.document(&format!("report:{}", random.u8(..8))).unwrap().edit(|it| it.set(step)).unwrap();
+    }
+    drop(client);
+    let client = Client::open(&directory, options_of("inspector", &node)).unwrap();
+    until(|| client.unsent().unwrap().is_empty());
+    let order = node.client().call(&["EVAL", "return table.concat(redis.call('LRANGE', 'order', 0, -1), ' ')", "0"]);
+    assert_eq!(order, Vec::from_iter((0..60).map(|step| step.to_string())).join(" "));
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn upload_that_passes_a_quota_halfway_leaves_nothing_uncounted() {
+    let data = tempfile::tempdir().unwrap();
+    let node = serve_with_keys(data.path(), SECRET, &["--sync-user-bytes", "50000"]);
+    set_up(&node);
+    let (client, report) = open(&data.path().join("ann"), options_of("inspector", &node).offline(), "report:1");
+    for name in ["first", "second"] {
+        let text: String = (0..40_000).map(|_| fastrand::alphanumeric()).collect();
+        report.edit(|it| it.key(name).set(text)).unwrap();
+    }
+    client.set_online(true);
+    until_failed(&report, ProblemKind::TooLarge);
+    assert_eq!(node.client().run("JSON.STRLEN report:1 $.first"), node.client().run("JSON.STRLEN report:1 $.second"));
+    node.client().run("CONFIG SET sync-user-bytes 1000000");
+    wait_settled(&report);
+    assert!(report.rejected().is_empty());
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn refused_token_fails_its_documents_until_a_good_one_comes() {
+    let data = tempfile::tempdir().unwrap();
+    let node = checking_node(data.path());
+    let token = Arc::new(Mutex::new("none".to_owned()));
+    let current = Arc::clone(&token);
+    let options = Options::new([url(&node)]).token(move || Ok(current.lock().unwrap().clone()));
+    let (_client, report) = open(&data.path().join("ann"), options, "report:1");
+    until_failed(&report, ProblemKind::Forbidden);
+    *token.lock().unwrap() = token_of("inspector", "write");
+    wait_settled(&report);
 }
 
 /// A device whose user's right may change.

@@ -163,7 +163,7 @@ fn queues_and_a_lock_outlive_a_frozen_node_and_a_rolling_restart() {
         ("python3", "jobs_under_faults.py", "lock"),
         ("node", "jobs_under_faults.js", "bullmq"),
     ];
-    let mut cluster = Restartable::start(&["--conditional-quorum", "1", "--close-on-noquorum", "1"]);
+    let mut cluster = Restartable::start(&["--close-on-noquorum", "1"]);
     assert_eq!(cluster.nodes[0].client().run("DOT.SLOTS GATHER ALL"), "OK");
     let signals = tempfile::tempdir().expect("a directory");
     let directory = signals.path().to_str().expect("a name in UTF-8");
@@ -191,6 +191,78 @@ fn queues_and_a_lock_outlive_a_frozen_node_and_a_rolling_restart() {
         wait_for_jobs();
         std::fs::write(signals.path().join("stop"), "").expect("it writes");
     });
+}
+
+/// The frameworks of [`jobs_through_a_netsplit`], each with its program and its script.
+const SPLIT_FRAMEWORKS: [(&str, &str, &str); 4] = [
+    ("bullmq", "node", "split_jobs.js"),
+    ("redlock", "node", "split_jobs.js"),
+    ("celery", "python3", "split_jobs.py"),
+    ("sidekiq", "ruby", "split_jobs.rb"),
+];
+
+/// Has workers on both sides of a netsplit, and offers jobs before it, on each side and after it. Returns for each framework the jobs that
+/// were acknowledged and those that have run, in order. A seat of Redlock runs when it is granted, and is offered on every side.
+fn jobs_through_a_netsplit(flags: &[&str]) -> [(Vec<String>, Vec<String>); 4] {
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = crate::support::three_nodes_with(data.path(), flags);
+    let directory = data.path().to_str().expect("a name in UTF-8");
+    let lines = |name: &str, file: &str| {
+        let text = std::fs::read_to_string(data.path().join(format!("{name}.{file}"))).unwrap_or_default();
+        let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+        lines.sort();
+        lines
+    };
+    let run_all = |node: &Process, task: &str| {
+        std::thread::scope(|scope| {
+            for (name, program, script) in SPLIT_FRAMEWORKS {
+                scope.spawn(move || run(program, script, &[port(node), directory, name, task]));
+            }
+        });
+    };
+    let await_jobs = || {
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(40);
+        let is_behind = |name: &str| lines(name, "ran").len() < lines(name, "acknowledged").len();
+        while SPLIT_FRAMEWORKS.iter().any(|(name, ..)| is_behind(name)) && std::time::Instant::now() < deadline {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        // A job whose end is not recorded before the netsplit may run again.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+    };
+    std::thread::scope(|scope| {
+        for node in &nodes[..2] {
+            scope.spawn(move || run_all(node, "work"));
+        }
+        run_all(&nodes[0], "before");
+        await_jobs();
+        assert_eq!(nodes[0].client().run("DOT.FAULT CUT a"), "OK");
+        nodes[0].client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+        run_all(&nodes[0], "minority");
+        run_all(&nodes[1], "majority");
+        nodes.iter().for_each(|node| _ = node.client().run("DOT.FAULT HEAL"));
+        crate::support::until_synced(&nodes.each_ref());
+        run_all(&nodes[0], "after");
+        await_jobs();
+        std::fs::write(data.path().join("stop"), "").expect("it writes");
+    });
+    SPLIT_FRAMEWORKS.map(|(name, ..)| (lines(name, "acknowledged"), lines(name, "ran")))
+}
+
+#[test]
+#[ignore = "needs BullMQ, Redlock, Celery and Sidekiq"]
+fn every_acknowledged_job_runs_once_and_no_lock_has_two_holders_through_a_netsplit() {
+    for ((name, ..), (acknowledged, ran)) in SPLIT_FRAMEWORKS.into_iter().zip(jobs_through_a_netsplit(&[])) {
+        assert_eq!(ran, acknowledged, "{name}");
+        assert!(ran.is_sorted_by(|one, next| one < next), "{name} has run one twice: {ran:?}");
+        assert!(ran.len() >= if name == "redlock" { 20 } else { 30 }, "{name} has only {ran:?}");
+    }
+}
+
+#[test]
+#[ignore = "scenarios: needs BullMQ, Redlock, Celery and Sidekiq"]
+fn redlock_has_two_holders_in_a_netsplit_if_each_side_decides() {
+    let [_, (granted, _), ..] = jobs_through_a_netsplit(&["--conditional-quorum", "0"]);
+    assert!(granted.windows(2).any(|pair| pair[0] == pair[1]));
 }
 
 #[test]

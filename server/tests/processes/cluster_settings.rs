@@ -86,7 +86,7 @@ fn status_doctor_and_a_metric_name_a_setting_that_differs_until_the_cluster_sets
     let [a, _b, c] = three_nodes_with(data.path(), &["--http", "127.0.0.1:0"]);
     assert_eq!(c.client().run("CONFIG SET conditional-quorum 1 cache-bytes 100mb"), "OK");
     a.client().until("INFO dotted", |info| info.contains("differing_settings:cond"));
-    let named = r#"settings differ: conditional-quorum is "0" on a, b but "1" on c; use"#;
+    let named = r#"settings differ: conditional-quorum is "1" on c but "2" on a, b; use"#;
     for tool in ["status", "doctor"] {
         let shown = stdout_of(&dotted(&[tool, "--node", &a.address]));
         assert!(shown.contains(named), "{shown}");

@@ -132,7 +132,7 @@ fn add_keywords(folder: &Path, keywords: &mut BTreeSet<String>) {
 fn every_option_of_a_handler_is_documented() {
     // Handlers name these only to refuse them.
     const REFUSED: &str = "ADDSLOTS DELSLOTS FAILOVER FORGET LOADEX MEET REPLICATE SETSLOT UNLOAD SYNC PSYNC";
-    const ERROR_CODES: &str = "CHECKFAILED CROSSSLOT MAYCREATE NOGROUP NOQUORUM REFUSED UNBLOCKED WRONGTYPE";
+    const ERROR_CODES: &str = "BADCURSOR CHECKFAILED CROSSSLOT MAYCREATE NOGROUP NOQUORUM REFUSED UNBLOCKED WRONGTYPE";
     let docs = in_memory(&[]).client().call_frame(&["COMMAND", "DOCS"]);
     let mut documented: BTreeSet<String> =
         REFUSED.split(' ').chain(ERROR_CODES.split(' ')).map(str::to_owned).collect();
@@ -141,7 +141,9 @@ fn every_option_of_a_handler_is_documented() {
         documented.extend(uses_of_all(items_of(docs, "arguments")).concat());
     }
     let mut keywords = BTreeSet::new();
-    add_keywords(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command"), &mut keywords);
+    for room in "pipeline pubsub types scripts moves feeds documents conflicts backup admin".split(' ') {
+        add_keywords(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(room), &mut keywords);
+    }
     assert!(keywords.contains("WITHMATCHLEN") && keywords.contains("IFCURRENT"));
     assert_eq!(Vec::from_iter(keywords.difference(&documented)), Vec::<&String>::new());
 }

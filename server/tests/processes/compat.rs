@@ -3,6 +3,7 @@
 //! `tests/released/617f1f0.tar.gz` is what [`write_all`] left when that commit's binary ran it. It is never written again:
 //! each release adds an archive of its own (see [`keep_data`]).
 
+mod later_releases;
 mod programs;
 mod release_0_2;
 mod release_0_3;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use server::engine::{EngineKind, open};
+use server::internals::engine::{EngineKind, open};
 
 use crate::support::{Client, Process, dotted, dotted_path, in_memory, sibling_values, stdout_of, until_synced};
 
@@ -76,6 +77,7 @@ enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
     V0_6,
 }
 
@@ -86,6 +88,7 @@ impl Release {
             Self::V0_2 => "9bbccc8",
             Self::V0_3 => "f53710d",
             Self::V0_4 => "e7cbd601",
+            Self::V0_5 => "e7b97625",
             Self::V0_6 => "24a699dd",
         }
     }
@@ -106,9 +109,10 @@ fn current() -> &'static Path {
     Path::new(dotted_path())
 }
 
-/// With `DOTTED_KEEP_DATA=FILE`, saves the data as an archive.
-fn keep_data(data: &Path) {
-    if let Some(archive) = std::env::var_os("DOTTED_KEEP_DATA") {
+/// With `DOTTED_KEEP_DATA=FOLDER`, saves the data there as the release's archive.
+fn keep_data(release: Release, data: &Path) {
+    if let Some(folder) = std::env::var_os("DOTTED_KEEP_DATA") {
+        let archive = Path::new(&folder).join(format!("{}.tar.gz", release.commit()));
         stdout_of(
             &Command::new("tar").arg("-czSf").arg(archive).arg("-C").arg(data).arg(".").output().expect("tar runs"),
         );
@@ -316,6 +320,6 @@ fn migrated_directory_is_refused_and_left_intact_by_0_1() {
 fn data_freshly_written_by_0_1_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
     write_all(&released(), data.path());
-    keep_data(data.path());
+    keep_data(Release::V0_1, data.path());
     check_all(data.path());
 }

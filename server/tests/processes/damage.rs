@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use server::engine::{EngineKind, Sync, open};
+use server::internals::engine::{EngineKind, Sync, open};
 
 use crate::support::{Process, dotted, error_of, stdout_of, three_nodes};
 

@@ -112,7 +112,7 @@ fn removal_of_a_member_is_a_loss_if_it_was_cut_off_and_none_if_it_had_exited() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn replacement_of_a_member_that_has_run_while_the_others_were_down_is_a_loss() {
+fn replacement_of_a_member_that_has_run_while_the_others_were_down_is_a_possible_loss() {
     let mut cluster = Restartable::start(&[]);
     // The others have seen an earlier run of it exit.
     cluster.stop(2);
@@ -126,5 +126,9 @@ fn replacement_of_a_member_that_has_run_while_the_others_were_down_is_a_loss() {
     let [a, _, c] = &cluster.nodes;
     let _new =
         Process::serve(&cluster.data_of(2), &["--name", "c", "--listen", &c.address, "--join", &a.peer_address()]);
-    a.client().until("DOT.LOSS LIST", |losses| losses.contains("no node had seen it exit"));
+    a.client().until("DOT.LOSS LIST", |losses| losses.contains("if it ran while the others were down"));
+    assert!(a.client().run("INFO").contains("possible_losses:c was replaced"));
+    a.client().until("DOT.STATUS", |status| status.contains("good"));
+    assert_eq!(a.client().run("DOT.LOSS ACK"), "1");
+    assert!(!a.client().run("INFO").contains("possible_losses:c"));
 }

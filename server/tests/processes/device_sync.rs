@@ -356,6 +356,20 @@ fn the_example_board_works_in_three_browsers_while_one_is_offline_and_a_node_is_
 }
 
 #[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn a_new_user_gets_the_usual_jobs_done_on_the_example_board() {
+    let port = three_free_ports().to_string();
+    stdout_of(&in_package("python3").args(["test/board_jobs.py", dotted_path(), &port]).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js` and Firefox"]
+fn the_example_board_works_in_firefox() {
+    let port = three_free_ports().to_string();
+    stdout_of(&in_package("node").args(["test/firefox.js", dotted_path(), &port]).output().unwrap());
+}
+
+#[test]
 #[ignore = "scenarios: needs `cargo xtask js`, Chromium and playwright"]
 fn three_browsers_type_into_one_note_while_one_is_offline_and_a_node_is_killed() {
     let port = three_free_ports().to_string();

@@ -73,7 +73,7 @@ fn every_entry_point_has_a_row() {
 
     // A unit test holds the description to the router.
     let description: serde_json::Value = serde_json::from_str(include_str!("../../src/http/openapi.json")).unwrap();
-    let routes = include_str!("../../src/http.rs").split(".route(\"").skip(1);
+    let routes = include_str!("../../src/serve/http.rs").split(".route(\"").skip(1);
     let files = include_str!("../../src/http/page.rs").lines().filter_map(|line| line.trim().strip_prefix("(\""));
     let others = routes.chain(files).map(|rest| rest.split('"').next().unwrap());
     has_rows("Routes", description["paths"].as_object().unwrap().keys().map(String::as_str).chain(others).collect());
@@ -84,7 +84,7 @@ fn every_entry_point_has_a_row() {
         "Messages of devices",
         [variants_of(include_str!("../../../crdt/src/hub/message.rs"), "enum Up<"), vec!["Follow"]].concat(),
     );
-    has_rows("Frames of peers", variants_of(include_str!("../../src/peer/frame.rs"), "enum PeerFrame "));
+    has_rows("Frames of peers", variants_of(include_str!("../../src/cluster/peer/frame.rs"), "enum PeerFrame "));
 }
 
 fn status_of(http: &Http, route: &str, headers: &[(&str, &str)]) -> u16 {

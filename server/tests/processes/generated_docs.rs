@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 
 use clap::builder::StyledStr;
 use clap::{Arg, Args as _};
-use server::config::ServeOptions;
-use server::config::help::with_headings;
+use server::ServeOptions;
+use server::internals::with_headings;
 
 use crate::support::{Client, Value, dotted, in_memory, stdout_of};
 
@@ -74,11 +74,12 @@ fn the_reference_of_commands_is_current() {
     let all = client.call_frame(&["COMMAND"]);
     let mut groups: BTreeMap<&str, BTreeMap<&str, String>> = BTreeMap::new();
     for info in all.items().iter().map(Value::items) {
-        let command = server::command::find(info[0].text().as_bytes()).expect("a listed command exists");
+        let command = server::internals::find(info[0].text().as_bytes()).expect("a listed command exists");
         let name = command.name;
         let mut entries = String::new();
         if info[9].items().is_empty() {
-            entries = describe_command(&format!("{name} {}", command.syntax), command.summary);
+            let summary = format!("{} {}", command.summary, command.describe_kind().unwrap_or_default());
+            entries = describe_command(&format!("{name} {}", command.syntax), &summary);
         } else {
             // Two lines describe the command, and then two each subcommand.
             let help = client.call_frame(&[name, "HELP"]);
@@ -91,6 +92,7 @@ fn the_reference_of_commands_is_current() {
     let mut page = "\n## All commands\n\n".to_owned();
     page.push_str("`[a]` is optional, `(a | b)` is one of several, and `a ..` is one or more. redis-cli shows the same as hints, and after `help`.\n");
     page.push_str("`HELP` lists a command's subcommands, and `COMMAND INFO name` gives its ACL categories.\n");
+    page.push_str("A write merges, unless its entry says that it [decides](../concepts/guarantees.md#decisions).\n");
     for (group, commands) in groups {
         let _ = write!(page, "\n### Group {group}\n\n");
         page.extend(commands.into_values());

@@ -171,7 +171,7 @@ fn search_index_follows_a_bucket_through_a_deletion_and_a_flush() {
 #[test]
 #[ignore = "needs redis-cli"]
 fn ten_thousand_keys_go_from_the_alert_to_no_conflicts() {
-    let heading = "After a netsplit";
+    let heading = "Resolve the conflicts";
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes_with(data.path(), &["--http", "127.0.0.1:0"]);
     let shell = Shell { folder: data.path(), ports: vec![("7001", &a), ("7002", &b)] };

@@ -103,6 +103,13 @@ impl Sent {
         Self { accesses, commands }
     }
 
+    /// A script that makes these accesses, and ends with a write.
+    fn decision(mut accesses: Vec<Access>, key: usize) -> Self {
+        accesses.push(Access::Increment(key));
+        let calls: Vec<_> = accesses.iter().map(|it| format!("redis.call('{}')", it.words().join("', '"))).collect();
+        Self { accesses, commands: vec![vec!["EVAL".into(), format!("return {{{}}}", calls.join(", ")), "0".into()]] }
+    }
+
     fn read_of_all() -> Self {
         let command = ["MGET"].iter().chain(&KEYS).map(|word| (*word).to_owned()).collect();
         Self { accesses: (0..KEYS.len()).map(Access::Get).collect(), commands: vec![command] }
@@ -129,6 +136,12 @@ fn numbers_in(reply: &Value) -> Option<Vec<i64>> {
     items.iter().map(number).collect()
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    Mixed,
+    Decisions,
+}
+
 struct Recorder {
     began: Instant,
     addresses: [String; 3],
@@ -136,6 +149,7 @@ struct Recorder {
     steps: AtomicUsize,
     errors: AtomicUsize,
     wants_script: AtomicBool,
+    workload: Workload,
     is_over: AtomicBool,
 }
 
@@ -158,6 +172,9 @@ impl Recorder {
         let mut pipeline = Vec::new();
         for _ in 0..random.usize(1..=3) {
             pipeline.push(match random.u8(..6) {
+                _ if self.workload == Workload::Decisions => {
+                    Sent::decision((0..2).map(|_| self.random_access(random)).collect(), random.usize(..KEYS.len()))
+                }
                 0 => Sent::transaction((0..3).map(|_| self.random_access(random)).collect()),
                 1 => Sent::read_of_all(),
                 _ => Sent::plain(self.random_access(random)),
@@ -236,7 +253,11 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// Records the clients' history during some events. Returns the verdict, and the number of error replies.
-fn judge(cluster: &mut Restartable, events: impl FnOnce(&mut Restartable, &Recorder)) -> (CheckResult, usize) {
+fn judge(
+    workload: Workload,
+    cluster: &mut Restartable,
+    events: impl FnOnce(&mut Restartable, &Recorder),
+) -> (CheckResult, usize) {
     let recorder = Recorder {
         began: Instant::now(),
         addresses: cluster.addresses(),
@@ -244,6 +265,7 @@ fn judge(cluster: &mut Restartable, events: impl FnOnce(&mut Restartable, &Recor
         steps: AtomicUsize::new(0),
         errors: AtomicUsize::new(0),
         wants_script: AtomicBool::new(false),
+        workload,
         is_over: AtomicBool::new(false),
     };
     let history: Vec<_> = std::thread::scope(|scope| {
@@ -262,14 +284,14 @@ fn judge(cluster: &mut Restartable, events: impl FnOnce(&mut Restartable, &Recor
 #[test]
 #[ignore = "long: records a history"]
 fn history_of_a_healthy_cluster_is_linearizable() {
-    let (verdict, _) = judge(&mut Restartable::start(FLAGS), |_, clients| clients.await_steps(5_000));
+    let (verdict, _) = judge(Workload::Mixed, &mut Restartable::start(FLAGS), |_, clients| clients.await_steps(5_000));
     assert_eq!(verdict, CheckResult::Ok);
 }
 
 #[test]
 #[ignore = "long: records a history"]
 fn history_beside_long_scripts_is_linearizable_and_has_no_error() {
-    let outcome = judge(&mut Restartable::start(FLAGS), |_, clients| {
+    let outcome = judge(Workload::Mixed, &mut Restartable::start(FLAGS), |_, clients| {
         for _ in 0..4 {
             clients.wants_script.store(true, Relaxed);
             clients.await_steps(500);
@@ -282,7 +304,7 @@ fn history_beside_long_scripts_is_linearizable_and_has_no_error() {
 #[test]
 #[ignore = "long: records a history"]
 fn history_through_a_rolling_restart_is_linearizable() {
-    let (verdict, _) = judge(&mut Restartable::start(FLAGS), |cluster, clients| {
+    let (verdict, _) = judge(Workload::Mixed, &mut Restartable::start(FLAGS), |cluster, clients| {
         for at in 0..3 {
             cluster.restart(at);
             clients.await_steps(300);
@@ -291,14 +313,51 @@ fn history_through_a_rolling_restart_is_linearizable() {
     assert_eq!(verdict, CheckResult::Ok);
 }
 
-/// Both sides of a netsplit take writes, so a checker that accepts this history would accept any.
 #[test]
 #[ignore = "long: records a history"]
-fn history_of_a_netsplit_is_not_linearizable() {
-    let mut cluster = Restartable::start(FLAGS);
+fn history_of_decisions_is_linearizable_through_netsplits_pauses_and_kills() {
+    let (verdict, _) = judge(Workload::Decisions, &mut Restartable::start(&[]), |cluster, clients| {
+        for (at, name) in ["a", "b", "c"].into_iter().enumerate() {
+            assert_eq!(cluster.nodes[at].client().call(&["DOT.FAULT", "CUT", name]), "OK");
+            clients.await_steps(300);
+            cluster.nodes.iter().for_each(|node| _ = node.client().run("DOT.FAULT HEAL"));
+            clients.await_steps(300);
+            cluster.freeze(at, Duration::from_secs(1));
+            clients.await_steps(300);
+            cluster.nodes[at].kill();
+            clients.await_steps(100);
+            cluster.resume(at);
+        }
+    });
+    assert_eq!(verdict, CheckResult::Ok);
+}
+
+#[test]
+#[ignore = "long: records a history"]
+fn history_of_decisions_is_linearizable_through_silent_and_one_way_cuts() {
+    let (mut cluster, links) = Restartable::with_links(&[]);
+    let [a, b, c] = cluster.by_rank();
+    let cuts: [&[(usize, usize)]; 5] =
+        [&[(a, b), (a, c), (b, a), (c, a)], &[(a, b), (a, c)], &[(b, a), (c, a)], &[(a, b)], &[(a, b), (b, a)]];
+    let (verdict, _) = judge(Workload::Decisions, &mut cluster, |_, clients| {
+        for cut in cuts {
+            links.silence(cut);
+            std::thread::sleep(Duration::from_millis(1_500));
+            links.silence(&[]);
+            clients.await_steps(300);
+        }
+    });
+    assert_eq!(verdict, CheckResult::Ok);
+}
+
+/// Here both sides of a netsplit decide, so a checker that accepts this history would accept any.
+#[test]
+#[ignore = "long: records a history"]
+fn history_of_a_netsplit_is_not_linearizable_without_a_conditional_quorum() {
+    let mut cluster = Restartable::start(&["--conditional-quorum", "0"]);
     assert_eq!(cluster.nodes[0].client().run("DOT.FAULT CUT a"), "OK");
     cluster.nodes[0].client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     cluster.nodes[1].client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
-    let (verdict, _) = judge(&mut cluster, |_, clients| clients.await_steps(500));
+    let (verdict, _) = judge(Workload::Decisions, &mut cluster, |_, clients| clients.await_steps(500));
     assert_eq!(verdict, CheckResult::Illegal);
 }

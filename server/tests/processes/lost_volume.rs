@@ -15,7 +15,8 @@ fn assert_whole(nodes: [&Process; 3]) {
     until_synced(&nodes);
     for node in nodes {
         let mut client = node.client();
-        assert_eq!(client.run("DOT.WITH STRICT R 3 GET k"), "v");
+        // The new node counts as an owner once its copy is complete.
+        client.until("DOT.WITH STRICT R 3 GET k", |reply| reply == "v");
         assert_eq!([client.info("members"), client.info("partitions_serving")], ["3", "1024"]);
         assert!(client.run("DOT.LAYOUT SHOW").starts_with("placement\nautomatic"));
     }

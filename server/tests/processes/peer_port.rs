@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::support::{Client, Process};
 use crate::test_ca::Authority;
+use replica::Capabilities;
 use replica::{
     Actor, ClusterId, Dot, Gossip, Incarnation, Member, Members, Message, NodeId, Operation, PartitionId, PartitionSet,
     Request, Ticket, Write,
 };
 use serde::Serialize;
-use server::peer::{Capabilities, Hello, Lane, PeerFrame, Reply, Versions};
+use server::internals::peer::{Hello, Lane, PeerFrame, Reply, Versions};
 use uuid::Uuid;
 
 fn framed<T: Serialize>(value: &T) -> Vec<u8> {
-    let payload = postcard::to_allocvec(value).expect("it works");
+    let payload = postcard::to_vec(value).expect("it works");
     let head = [(payload.len() as u32).to_le_bytes(), crc32fast::hash(&payload).to_le_bytes()].concat();
     [head, payload].concat()
 }
@@ -34,9 +35,7 @@ fn stranger_address() -> std::net::SocketAddr {
 fn hello(cluster: ClusterId) -> Hello {
     Hello {
         versions: Versions::OURS,
-        capabilities: Capabilities(
-            u64::MAX ^ (Capabilities::NUMBERED_FRAMES.0 | Capabilities::WATCHED.0 | Capabilities::TIMED.0),
-        ),
+        capabilities: Capabilities(u64::MAX),
         cluster,
         node: NodeId(Uuid::from_u128(77)),
         incarnation: Incarnation(1),
@@ -45,14 +44,41 @@ fn hello(cluster: ClusterId) -> Hello {
     }
 }
 
-/// Greets a node, and says what it answered.
-fn handshake(node: &Process, hello: &Hello) -> (TcpStream, Reply) {
-    let (stream, (reply, _)) = handshake_with_salt(node, hello);
-    (stream, reply)
+/// A connection after its handshake.
+struct Link {
+    stream: TcpStream,
+    salt: u64,
+    position: u64,
 }
 
-/// The same, with the number that the sums of frames are mixed with.
-fn handshake_with_salt(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64)) {
+impl Link {
+    /// Returns a frame with the long header, for the next position.
+    fn next<T: Serialize>(&mut self, value: &T) -> Vec<u8> {
+        let payload = postcard::to_vec(value).expect("it works");
+        let mask = crc32fast::hash(&[self.salt.to_le_bytes(), self.position.to_le_bytes()].concat());
+        self.position += 1;
+        [long_header(payload.len() as u32, crc32fast::hash(&payload) ^ mask), payload].concat()
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).expect("it works");
+    }
+
+    fn send(&mut self, frame: &PeerFrame) {
+        let bytes = self.next(frame);
+        self.write(&bytes);
+    }
+}
+
+fn long_header(len: u32, checksum: u32) -> Vec<u8> {
+    let words = [len, checksum, 0].map(u32::to_le_bytes).concat();
+    [&[0, 0, 0xff], &words[..], &crc32fast::hash(&words).to_le_bytes()].concat()
+}
+
+const BEAT: PeerFrame = PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true });
+
+/// Greets a node, and says what it answered.
+fn handshake(node: &Process, hello: &Hello) -> (Link, Reply) {
     let mut stream = TcpStream::connect(node.peer_address()).expect("it works");
     stream.set_read_timeout(Some(crate::support::TIMEOUT)).expect("it works");
     stream.write_all(&[b"DOTTED\x09".to_vec(), framed(hello)].concat()).expect("it works");
@@ -60,7 +86,8 @@ fn handshake_with_salt(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64
     stream.read_exact(&mut head).expect("it works");
     let mut payload = vec![0; u32::from_le_bytes(head[..4].try_into().expect("it works")) as usize];
     stream.read_exact(&mut payload).expect("it works");
-    (stream, postcard::from_bytes(&payload).expect("it works"))
+    let (reply, salt) = postcard::from_bytes(&payload).expect("it works");
+    (Link { stream, salt, position: 0 }, reply)
 }
 
 fn refusal_reason(node: &Process, hello: &Hello) -> String {
@@ -82,7 +109,7 @@ fn id_of(node: &Process) -> NodeId {
 }
 
 fn is_closed(mut stream: TcpStream) -> bool {
-    matches!(stream.read(&mut [0; 1]), Ok(0) | Err(_))
+    !stream.read_to_end(&mut Vec::new()).is_err_and(|why| why.kind() == std::io::ErrorKind::WouldBlock)
 }
 
 #[test]
@@ -98,6 +125,8 @@ fn incompatible_peers_are_refused_with_a_reason_and_counted() {
     assert!(refusal_reason(&node, &hello(ClusterId(Some(Uuid::from_u128(5))))).contains("belongs to cluster"));
     let later = Hello { versions: Versions { oldest: 1_000, newest: 1_001 }, ..hello(own) };
     assert!(refusal_reason(&node, &later).contains("versions 1000 to 1001"));
+    let earlier = Hello { capabilities: Capabilities((1 << 45) - 1), ..hello(own) };
+    assert!(refusal_reason(&node, &earlier).contains("upgrade all nodes to 0.6.0 first"));
     let itself = Hello { node: id_of(&node), ..hello(own) };
     assert!(refusal_reason(&node, &itself).contains("this node's own"));
     let mut old = TcpStream::connect(node.peer_address()).expect("it works");
@@ -106,7 +135,7 @@ fn incompatible_peers_are_refused_with_a_reason_and_counted() {
     let unheard = Hello { peer_address: ([127, 0, 0, 1], 9).into(), ..hello(own) };
     assert!(refusal_reason(&node, &unheard).contains("cannot reach it at 127.0.0.1:9"));
     let mut client = node.client();
-    client.until("INFO", |info| info.contains("\r\npeers_refused:5\r\n"));
+    client.until("INFO", |info| info.contains("\r\npeers_refused:6\r\n"));
     // One that speaks a version more than this node, and has capabilities that nobody knows of, is welcome.
     let newer = Hello { versions: Versions { newest: Versions::OURS.newest + 1, ..Versions::OURS }, ..hello(own) };
     assert!(matches!(handshake(&node, &newer).1, Reply::Welcome(_)));
@@ -120,37 +149,41 @@ fn damaged_forged_and_oversized_frames_affect_only_their_connection() {
     let node = Process::serve(data.path(), &[]);
     node.client().run("SET k v");
     let own = cluster_of(&node);
-    let mut damaged = framed(&PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true }));
-    *damaged.last_mut().expect("it works") ^= 1;
-    let mut huge = vec![0xff; 8];
-    huge.extend([0; 64]);
-    for bytes in [damaged, huge, framed(&255_u8), framed(&vec![200_u8; 40])] {
-        let (mut stream, reply) = handshake(&node, &hello(own));
+    let damaged = |link: &mut Link| {
+        let mut frame = link.next(&BEAT);
+        *frame.last_mut().expect("it works") ^= 1;
+        frame
+    };
+    let frames: [fn(&mut Link) -> Vec<u8>; 4] =
+        [damaged, |_| long_header(u32::MAX, 0), |link| link.next(&255_u8), |link| link.next(&vec![200_u8; 40])];
+    for frame in frames {
+        let (mut link, reply) = handshake(&node, &hello(own));
         assert!(matches!(reply, Reply::Welcome(_)));
-        stream.write_all(&bytes).expect("it works");
-        assert!(is_closed(stream), "{bytes:?}");
+        let bytes = frame(&mut link);
+        link.write(&bytes);
+        assert!(is_closed(link.stream), "{bytes:?}");
     }
     // It tells the node of a run of its own after which there could be no other.
-    let (mut stream, _) = handshake(&node, &hello(own));
+    let (mut link, _) = handshake(&node, &hello(own));
     let address = ([127, 0, 0, 1], 9).into();
     let last = Member::starting("it".to_owned(), address, address, Incarnation(u32::MAX), PartitionSet::all());
     let list = Members { cluster: own, ..Members::new(3, [(id_of(&node), last)].into()) };
-    stream.write_all(&framed(&PeerFrame::Gossip(Gossip::List(Box::new(list))))).expect("it works");
-    assert!(is_closed(stream), "such a list is none");
+    link.send(&PeerFrame::Gossip(Gossip::List(Box::new(list))));
+    assert!(is_closed(link.stream), "such a list is none");
     // Sound frames of a node that is no member: clocks that claim what nobody has written, removals of everything, and
     // words that no detector said.
-    let (mut stream, _) = handshake(&node, &hello(own));
+    let (mut link, _) = handshake(&node, &hello(own));
     let everything = [Dot::new(Actor { node: id_of(&node), incarnation: Incarnation(1) }, 1 << 20)];
     let note = replica::ClockNote { ask: true, counts_you: true, retired: None, placement: 0, serves: true };
     for number in 0..50 {
         let partition = PartitionId::new(number).expect("it works");
         let clock = Message::Clock(partition, note, everything.iter().copied().collect());
-        stream.write_all(&framed(&PeerFrame::Core(Box::new(clock)))).expect("it works");
-        stream.write_all(&framed(&PeerFrame::Gossip(Gossip::Detector(vec![number as u8; 40])))).expect("it works");
+        link.send(&PeerFrame::Core(Box::new(clock)));
+        link.send(&PeerFrame::Gossip(Gossip::Detector(vec![number as u8; 40])));
     }
     for partition in PartitionId::all() {
         let clear = Message::Forward(Ticket(1), Request::new(partition, b"", Operation::Write(Write::Clear)));
-        stream.write_all(&framed(&PeerFrame::Core(Box::new(clear)))).expect("it works");
+        link.send(&PeerFrame::Core(Box::new(clear)));
     }
     let mut client = node.client();
     client.until("INFO", |info| info.contains("\r\npeer_frames_broken:5\r\n"));
@@ -168,18 +201,18 @@ fn forged_clocks_from_a_member_change_no_data() {
     let mut client = node.client();
     client.run("SET k v");
     let greeting = hello(cluster_of(&node));
-    let (mut stream, _) = handshake(&node, &greeting);
+    let (mut link, _) = handshake(&node, &greeting);
     let address = ([127, 0, 0, 1], 9).into();
     let liar = Member::starting("liar".to_owned(), address, address, Incarnation(1), PartitionSet::none());
     let list = Members { cluster: greeting.cluster, ..Members::new(3, [(greeting.node, liar)].into()) };
-    stream.write_all(&framed(&PeerFrame::Gossip(Gossip::List(Box::new(list))))).expect("it works");
+    link.send(&PeerFrame::Gossip(Gossip::List(Box::new(list))));
     client.until("INFO", |info| info.contains("\r\nmembers:2\r\n"));
     for claims in 1..=3 {
         let run = Incarnation(client.info("incarnation").parse().expect("it works"));
         let claimed = Dot::new(Actor { node: id_of(&node), incarnation: run }, 1_000);
         let note = replica::ClockNote { ask: true, counts_you: true, retired: None, placement: 0, serves: true };
         let clock = Message::Clock(PartitionId::of_slot(7_629), note, [claimed].into_iter().collect());
-        stream.write_all(&framed(&PeerFrame::Core(Box::new(clock)))).expect("it works");
+        link.send(&PeerFrame::Core(Box::new(clock)));
         client.until("INFO", |info| info.contains(&format!("\r\npeer_claims:{claims}\r\n")));
         assert_eq!(client.run("GET k"), "v");
         client.until("SET l w", |reply| reply == "OK");
@@ -188,7 +221,7 @@ fn forged_clocks_from_a_member_change_no_data() {
 
     let to_come = Dot::new(Actor { node: greeting.node, incarnation: Incarnation(u32::MAX / 4) }, 1);
     let pull = Message::Pull(PartitionId::of_slot(7_629), [to_come].into_iter().collect());
-    stream.write_all(&framed(&PeerFrame::Core(Box::new(pull)))).expect("it works");
+    link.send(&PeerFrame::Core(Box::new(pull)));
     client.until("INFO", |info| info.contains("\r\npeer_claims:4\r\n"));
     node.until_logged("ignoring events from liar: no member has announced their incarnation");
 }
@@ -199,29 +232,23 @@ fn forged_clocks_from_a_member_change_no_data() {
 fn replayed_or_skipped_frames_close_their_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
-    let numbering = Hello { capabilities: Capabilities::NUMBERED_FRAMES, ..hello(cluster_of(&node)) };
-    let beat = framed(&PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true }));
-    let numbered = |number: u64, salt: u64| {
-        let place = crc32fast::hash(&[salt.to_le_bytes(), number.to_le_bytes()].concat()).to_le_bytes();
-        let mut frame = beat.clone();
-        frame[4..8].iter_mut().zip(place).for_each(|(sum, place)| *sum ^= place);
-        frame
-    };
+    let greeting = hello(cluster_of(&node));
     let mut client = node.client();
-    for (broken, numbers) in [(1, vec![0, 1, 1]), (2, vec![0, 2]), (3, vec![1])] {
-        let (mut stream, (_, salt)) = handshake_with_salt(&node, &numbering);
-        let (last, before) = numbers.split_last().expect("there is one");
-        before.iter().for_each(|number| stream.write_all(&numbered(*number, salt)).expect("it works"));
-        assert!(!client.run("INFO").contains(&format!("peer_frames_broken:{broken}")));
-        stream.write_all(&numbered(*last, salt)).expect("it works");
-        assert!(is_closed(stream));
+    for (broken, positions) in [(1, vec![0, 1, 1]), (2, vec![0, 2]), (3, vec![1])] {
+        let (mut link, _) = handshake(&node, &greeting);
+        for position in positions {
+            assert!(!client.run("INFO").contains(&format!("peer_frames_broken:{broken}")));
+            link.position = position;
+            link.send(&BEAT);
+        }
+        assert!(is_closed(link.stream));
         client.until("INFO", |info| info.contains(&format!("\r\npeer_frames_broken:{broken}\r\n")));
     }
     // What was said on one connection says nothing on another.
-    let (_, (_, salt)) = handshake_with_salt(&node, &numbering);
-    let (mut other, _) = handshake_with_salt(&node, &numbering);
-    other.write_all(&numbered(0, salt)).expect("it works");
-    assert!(is_closed(other));
+    let (mut first, _) = handshake(&node, &greeting);
+    let (mut other, _) = handshake(&node, &greeting);
+    other.write(&first.next(&BEAT));
+    client.until("INFO", |info| info.contains("\r\npeer_frames_broken:4\r\n"));
 }
 
 fn serve(data: &Path, flags: &[&str], more: &[String]) -> Result<Process, String> {
@@ -383,12 +410,14 @@ fn stalled_peer_connection_is_replaced() {
 fn incomplete_frame_times_out_and_closes_its_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
-    let (mut stream, _) = handshake(&node, &hello(cluster_of(&node)));
-    let frame = framed(&PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true }));
-    stream.write_all(&frame[..frame.len() - 1]).expect("it works");
+    let (mut link, _) = handshake(&node, &hello(cluster_of(&node)));
+    link.write(&long_header(1_000, 0));
+    // The later frames keep the connection from falling silent.
+    while link.stream.write_all(&[0; 7]).is_ok() {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }
     node.client().until("INFO", |info| info.contains("\r\npeer_frames_broken:1\r\n"));
     node.until_logged("was still incomplete after 9 s");
-    assert!(is_closed(stream));
 }
 
 /// Hundreds of silent connections must not delay a returning member.

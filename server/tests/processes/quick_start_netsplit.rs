@@ -63,6 +63,19 @@ fn log_of_the_demo_names_the_node_that_cannot_start() {
 }
 
 #[test]
+fn second_demo_on_the_same_ports_exits_and_names_the_port() {
+    let data = tempfile::tempdir().unwrap();
+    let port = three_free_ports();
+    let _first = start(&data.path().join("first"), port, &[]);
+    let mut second = Command::new("timeout");
+    second.args(["60", dotted_path(), "demo", "--port", &port.to_string(), "--data"]).arg(data.path().join("second"));
+    let output = second.output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{log}");
+    assert!(log.contains(&format!("port {port}")), "{log}");
+}
+
+#[test]
 #[ignore = "needs redis-cli"]
 fn readme_transcript_of_a_conflict_has_its_output() {
     let data = tempfile::tempdir().unwrap();
@@ -77,7 +90,9 @@ fn readme_transcript_of_a_conflict_has_its_output() {
             command = command.replace(&format!("-p {}", 7001 + node), &format!("-p {}", port + node));
         }
         // The README says that either node of a side may coordinate.
-        let normal = |text: &str| stable(text).replace("via c", "via b");
+        let normal = |text: &str| stable(text).replace("via c", "via b").replace("answer: c, b", "answer: b, c");
+        // After the heal, any node may.
+        let normal = |text: &str| normal(text).replace("unread via a", "unread via b");
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let printed = stdout_of(&Command::new("sh").args(["-c", &command]).output().expect("sh runs"));

@@ -53,7 +53,9 @@ fn assert_others_are_served(data: &Path, node: &Process) {
 }
 
 pub(crate) fn metric(node: &Process, name: &str) -> u64 {
-    crate::dashboard::scrape(node)
+    node.client().run("ACL SETUSER prometheus on >secret +@all ~*");
+    String::from_utf8(Http::of(node).call("GET", "/metrics", &[("Authorization", &basic("prometheus"))], b"").body)
+        .unwrap()
         .lines()
         .find_map(|line| line.strip_prefix(&format!("dotted_{name} ")))
         .map_or(0, |it| it.parse().unwrap())
@@ -73,7 +75,7 @@ fn subject_gets_a_quarter_of_the_connections_and_its_name_stays_text() {
     assert!(close_reason(all.pop().unwrap()).contains("sync-user-connections"));
     assert_others_are_served(data.path(), &node);
     assert_eq!(metric(&node, r#"user_connections{user="a\"}\n"}"#), 9);
-    node.client().run("ACL SETUSER prometheus on >secret +@all");
+    assert!(!crate::dashboard::scrape(&node).contains("user_connections"), "a stranger learns no subject");
     let status = Http::of(&node).call("GET", "/status", &[("Authorization", &basic("prometheus"))], b"");
     assert_eq!(status.json()["heaviest_users"][1]["user"], name);
     drop(all);

@@ -12,7 +12,7 @@ fn eval(client: &mut Client, script: &str) -> String {
 #[ignore = "long: needs an optimized server"]
 fn transaction_uses_the_receiving_nodes_script_cache_in_command_order() {
     let data = tempfile::tempdir().unwrap();
-    let sha = server::scripts::sha1_hex(INCREMENT.as_bytes());
+    let sha = data_encoding::HEXLOWER.encode(&<sha1::Sha1 as sha1::Digest>::digest(INCREMENT));
     let unknown = "NOSCRIPT No matching script. Please use EVAL.";
     for (at, node) in three_nodes(data.path()).iter().enumerate() {
         let mut client = node.client();

@@ -15,9 +15,13 @@ pub(crate) fn stable(text: &str) -> String {
     for line in text.lines() {
         let mut words: Vec<&str> =
             line.split_whitespace().map(|word| if is_dot(word) { "DOT" } else { word }).collect();
-        if let Some(at @ 2..) = words.iter().position(|word| *word == "ago") {
+        while let Some(at @ 2..) = words.iter().position(|word| ["ago", "ago;"].contains(word)) {
             words.splice(at - 2..=at, ["AGE"]);
         }
+        // The id of an entry of the history.
+        words.pop_if(|word| {
+            word.len() == 13 && word.strip_prefix('h').is_some_and(|it| u64::from_str_radix(it, 16).is_ok())
+        });
         lines.push(words.join(" "));
     }
     lines.join("\n")

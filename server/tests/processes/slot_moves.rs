@@ -186,7 +186,7 @@ fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn removals_of_a_node_that_misses_two_moves_follow_after_its_restart() {
-    let mut cluster = Restartable::start(&["--spread-keys", "--faults"]);
+    let mut cluster = Restartable::start(&["--spread-keys", "--faults", "--conditional-quorum", "0"]);
     let [mut a, mut b, _] = cluster.nodes.each_ref().map(Process::client);
     let each = |command: &str| (0..12).map(|n| command.replace('#', &n.to_string())).collect::<Vec<_>>().join("; ");
     a.run_all(&each("SET k:early:# v; SET k:gone:# v; RPUSH k:jobs:# 1 2; INCRBY k:n:# 5"));

@@ -50,7 +50,7 @@ fn entries_from_both_sides_of_a_netsplit_merge_and_dot_xread_misses_none() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn consumer_group_delivers_each_entry_once_and_once_per_side_in_a_netsplit() {
+fn consumer_group_delivers_each_entry_once_or_once_per_side_if_each_side_decides() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     let (mut at_a, mut at_b, mut at_c) = (a.client(), b.client(), c.client());
@@ -70,6 +70,7 @@ fn consumer_group_delivers_each_entry_once_and_once_per_side_in_a_netsplit() {
     assert_eq!(at_b.run(&format!("XACK log g {first} {}", added.join(" "))), "7");
 
     let last = at_a.run("XADD log * n 7");
+    assert_eq!(at_a.run("DOT.CONFIG SET conditional-quorum 0"), "OK");
     assert_eq!(at_a.run("DOT.FAULT CUT a"), "OK");
     for client in [&mut at_a, &mut at_b] {
         assert_eq!(ids(&client.run("XREADGROUP GROUP g x STREAMS log >")), [last.as_str()], "on either side");

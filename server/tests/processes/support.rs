@@ -2,6 +2,7 @@
 
 mod cluster;
 mod http;
+mod links;
 mod ports;
 mod process;
 mod redis_server;
@@ -10,6 +11,7 @@ pub(crate) use self::cluster::{
     Restartable, chained_nodes, three_nodes, three_nodes_with, three_spread_nodes, until_synced,
 };
 pub(crate) use self::http::{Http, Response};
+pub(crate) use self::links::Links;
 pub(crate) use self::ports::{free_address, three_free_ports};
 pub(crate) use self::process::{
     LONG_TIMEOUT_MS, Process, compile_library, dotted, dotted_path, dotted_with, error_of, in_memory, stdout_of,

@@ -24,6 +24,10 @@ pub(crate) fn token(keys: &Path, flags: &[&str]) -> String {
         .to_owned()
 }
 
+fn es256_key() -> EncodingKey {
+    EncodingKey::from_ec_der(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der())
+}
+
 /// A key pair of an identity provider.
 struct Issuer {
     id: &'static str,
@@ -32,7 +36,7 @@ struct Issuer {
 
 impl Issuer {
     fn new(id: &'static str) -> Self {
-        Self { id, key: EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der()) }
+        Self { id, key: es256_key() }
     }
 
     fn public(&self) -> Value {
@@ -119,7 +123,7 @@ fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
     let data = tempfile::tempdir().unwrap();
     let authority = Authority::new(data.path());
     authority.certify("server", "127.0.0.1");
-    let issuer = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    let issuer = es256_key();
     let public = json!({"keys": [Jwk::from_encoding_key(&issuer, Algorithm::ES256).unwrap()]}).to_string();
     let [cert, key, keys] = ["server.pem", "server.key", "keys"].map(|file| authority.path(file));
     std::fs::write(&keys, &public).unwrap();

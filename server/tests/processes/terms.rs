@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Process, Restartable, TIMEOUT, logged_in, three_nodes, until_synced};
+use crate::support::{Client, Process, Restartable, TIMEOUT, logged_in, three_nodes, three_nodes_with, until_synced};
 
 const WORKLOADS: [&str; 7] = ["SET", "WATCH", "EVAL", "INCR", "LPOP", "BLPOP", "XREADGROUP"];
 
@@ -13,7 +13,7 @@ const WORKLOADS: [&str; 7] = ["SET", "WATCH", "EVAL", "INCR", "LPOP", "BLPOP", "
 fn attempt(client: &mut Client, workload: &str, round: usize) -> std::io::Result<Option<String>> {
     let mut run = |line: &str| {
         let reply = client.try_call_frame(&line.split(' ').collect::<Vec<_>>())?;
-        std::io::Result::Ok(Some(reply.text()).filter(|_| !reply.is_error()))
+        std::io::Result::Ok((!reply.is_error()).then(|| reply.text()))
     };
     let given = match workload {
         "SET" => run(&format!("SET c:lock{round} mine NX"))?.filter(|reply| reply == "OK").map(|_| round.to_string()),
@@ -107,7 +107,7 @@ fn rolling_restart_leaves_one_coordinator_by_default() {
 #[test]
 fn restricted_holder_renews_and_releases_after_a_rival_has_failed() {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = three_nodes(data.path());
+    let nodes = three_nodes_with(data.path(), &["--conditional-quorum", "0"]);
     with_conditional_bucket(&nodes);
     assert_eq!(nodes[1].client().run("ACL SETUSER app on >secret ~c:* +@all"), "OK");
     let (mut rival, mut holder) = (nodes[0].client(), logged_in(&nodes[1], "app"));

@@ -53,6 +53,7 @@ impl Authority {
     pub fn client_config(&self, file: Option<&str>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("ca.pem")).expect("a certificate")).expect("a root");
+        #[expect(deprecated, reason = "the server has only this provider")]
         let config = ClientConfig::builder().with_root_certificates(roots);
         let Some(file) = file else { return Arc::new(config.with_no_client_auth()) };
         let certificate = CertificateDer::from_pem_file(self.path(&format!("{file}.pem"))).expect("a certificate");

@@ -116,7 +116,7 @@ fn deploy_connect_change_a_setting_add_a_user_replace_a_node_and_restore() {
     client_of(&nodes[0], "SECRET").until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
     stdout_of(&machines.run(step("**Replace a node**")));
     machines.until_healthy();
-    assert_eq!(client_of(&nodes[2], "SECRET").run("CONFIG GET conditional-quorum"), "conditional-quorum\n1");
+    assert_eq!(client_of(&nodes[2], "SECRET").run("CONFIG GET close-on-noquorum"), "close-on-noquorum\n1");
 
     let (backup, restore) = step("**[Back up, and restore]").split_once('\n').unwrap();
     let mut shop = client_of(&nodes[2], "shop PASSWORD");
@@ -160,8 +160,9 @@ fn either_of_two_servers_dies_or_restarts_alone_and_everything_goes_on() {
     let token =
         stdout_of(&machines.run(&format!("dotted token --sync-keys {} --write count --user ann", keys.display())));
     let mut nodes = machines.start_all(&command);
-    let sloppy = block("Run on two servers", "console").lines().next().unwrap().trim_start_matches("$ ");
-    assert_eq!(stdout_of(&machines.run(sloppy)), "OK\n");
+    for step in block("Run on two servers", "console").lines().filter_map(|line| line.strip_prefix("$ ")) {
+        assert_eq!(stdout_of(&machines.run(step)), "OK\n");
+    }
     client_of(&nodes[1], "SECRET").until("DOT.BUCKET GET count", |bucket| bucket.to_lowercase().contains("sloppy"));
     let urls = machines.addresses.iter().map(|address| format!("ws://{address}:8001/sync"));
     let token = token.trim().to_owned();

@@ -3,7 +3,47 @@
 use std::process::Command;
 
 use crate::device_sync::{TIMEOUT, open, until, url};
-use crate::support::{Process, in_memory, stdout_of};
+use crate::quick_start_netsplit::start;
+use crate::support::{Process, in_memory, stdout_of, three_free_ports};
+
+/// Runs a script of `tests/page`.
+fn browse(script: &str, address: &str) {
+    let script = format!("{}/tests/page/{script}", env!("CARGO_MANIFEST_DIR"));
+    stdout_of(&Command::new("python3").args(["-B", &script, address]).output().expect("python3 runs"));
+}
+
+fn browse_single_node(script: &str) {
+    let node = in_memory(&["--http", "127.0.0.1:0"]);
+    browse(script, &format!("http://{}/", node.client().info("http_address")));
+}
+
+#[test]
+#[ignore = "needs Chromium and playwright"]
+fn web_page_keeps_drafts_and_bytes_and_takes_a_double_click_once() {
+    browse_single_node("editing.py");
+}
+
+#[test]
+#[ignore = "needs Chromium and playwright"]
+fn web_page_lists_restores_and_erases_history() {
+    browse_single_node("history.py");
+}
+
+#[test]
+#[ignore = "needs Chromium and playwright"]
+fn web_page_of_a_cluster_reports_netsplits_finds_all_keys_and_notices_frozen_nodes() {
+    let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
+    let _demo = start(data.path(), port, &[]);
+    browse("cluster.py", &port.to_string());
+}
+
+#[test]
+#[ignore = "needs Chromium and playwright"]
+fn demo_page_recovers_from_a_start_over_and_a_killed_node_and_shows_all_keys() {
+    let data = tempfile::tempdir().unwrap();
+    let demo = start(data.path(), three_free_ports(), &[]);
+    browse("demo_faults.py", &demo.page_url);
+}
 
 #[test]
 #[ignore = "needs Chromium and playwright"]
@@ -31,8 +71,7 @@ fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
     device.set_online(true);
     bills.wait_synced(TIMEOUT).unwrap();
     let page = format!("http://{}/", client.info("http_address"));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/look.py");
-    stdout_of(&Command::new("python3").args([script, &page]).output().expect("python3 runs"));
+    browse("look.py", &page);
     assert_eq!(client.run("GET cart"), "milk and eggs");
     assert_eq!(client.run("HGET profile city"), "Bergen");
     assert_eq!(client.run("HVALS binary"), "tea");

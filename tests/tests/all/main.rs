@@ -1,5 +1,3 @@
 //! The checks of compatibility, linked as one program.
 
 mod released_bytes;
-#[cfg(feature = "released")]
-mod released_paths;

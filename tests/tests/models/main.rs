@@ -7,6 +7,7 @@
 
 mod causal_order;
 mod change_feed;
+mod decisions;
 mod folds;
 mod moves;
 mod read_order;

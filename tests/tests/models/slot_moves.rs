@@ -1,4 +1,4 @@
-//! The transfer of a key to another partition (`server/src/command/slot_moves/transfer.rs`).
+//! The transfer of a key to another partition (`server/src/moves/transfer.rs`).
 //!
 //! Two movers race, and may stop at any step. The target has two coordinators whose failed calls still take effect. A second write
 //! reaches the source at any time. Terms are taken as `terms.rs` shows them, and the source as one copy, which majorities make of it.

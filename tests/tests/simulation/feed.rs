@@ -33,7 +33,7 @@ impl Procedures for FeedCalls {
             let dots = page.changes.iter().map(|change| dots_of(&change.key.0)).collect();
             (page, dots)
         });
-        Ok(postcard::to_allocvec(&reported).expect("it encodes"))
+        Ok(postcard::to_vec(&reported).expect("it encodes"))
     }
 }
 
@@ -54,7 +54,7 @@ impl Clients for Mirroring {
             0 => Write::Clear,
             1..10 => Write::Call(ByteString::default()),
             10..70 => {
-                let call = postcard::to_allocvec(&(&self.position, 1 + dice.below(6))).expect("it encodes");
+                let call = postcard::to_vec(&(&self.position, 1 + dice.below(6))).expect("it encodes");
                 let quorum = Quorum { kind: QuorumKind::Strict, write_back: true, ..Quorum::default() };
                 return Request { quorum, ..Request::new(partition, "", Operation::Read(Read::Call(call.into()))) };
             }

@@ -1,5 +1,6 @@
 //! The simulator's runs. They are a program of their own, which the long tier optimizes.
 
+mod decisions;
 mod faults;
 mod feed;
 mod sick_node;

@@ -21,7 +21,7 @@ impl Procedures for Calls {
         if !call.is_empty() {
             keys.write(b"lock", &Write::Set(call.to_vec()))?;
         }
-        Ok(postcard::to_allocvec(&reply).expect("it encodes"))
+        Ok(postcard::to_vec(&reply).expect("it encodes"))
     }
 
     fn needs_term(&self, _: &[u8]) -> bool {

@@ -38,6 +38,12 @@ impl Upkeep {
     }
 }
 
+/// Returns whether a delta is the run of a migration, or its upkeep.
+#[cfg(all(feature = "hub", any(unix, windows)))]
+pub(crate) fn is_of_migration<S: StoreBytes<Actor = ActorId>>(delta: &Delta<S>) -> bool {
+    !Migration::ids(delta.context()).is_empty() || !Table::Upkeep.read(delta.context()).is_empty()
+}
+
 impl<A, S, T> Durable<S, T>
 where
     A: ActorBytes + From<ActorId> + Send + 'static,

@@ -10,8 +10,9 @@ use crate::hub::content::Content;
 use crate::hub::device::Device;
 use crate::hub::message::Version;
 use crate::hub::metadata::DeviceMetadata;
+use crate::hub::rebase::Rebased;
 use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
-use crate::sync::history::Head;
+use crate::sync::history::{Head, History};
 use crate::{Durable, Error, OpenError, Options, Replica, State, Storage, StoreBytes};
 
 /// Returns the state of the plain replica in a storage.
@@ -37,7 +38,12 @@ impl<T: Storage, C: Content> Device<T, C> {
         for (actor, dots) in state.context().minus(&from_counter(state.context(), FIRST_DERIVED)).iter() {
             version.raise(actor, Head { count: dots.len(), hash: 0, at_ms: 1 });
         }
-        self.replace(state, version, actor, DeviceMetadata::default(), true)?;
+        self.replace(
+            Rebased::unchanged(state, History::new(version, Vec::new())),
+            actor,
+            DeviceMetadata::default(),
+            true,
+        )?;
         // An edit of its own makes the upload count as unsent.
         self.durable.edit(|root| root.session.mint())?;
         self.durable.clear_undo_history();

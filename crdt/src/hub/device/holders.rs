@@ -4,9 +4,12 @@ use causal::ActorId;
 
 use crate::btree::BTreeMap;
 use crate::hub::content::Content;
-use crate::hub::device::{Device, DeviceError, lock};
+use crate::hub::device::{Device, DeviceError, has_written_as, lock};
+use crate::hub::message::Change;
 use crate::hub::metadata::DeviceMetadata;
 use crate::hub::rebase::{Exceptions, Ours, Rebased};
+use crate::kernel::twins::held;
+use crate::sync::history::Advance;
 use crate::{Storage, Syncable as _};
 
 impl<T: Storage, C: Content> Device<T, C> {
@@ -40,6 +43,19 @@ impl<T: Storage, C: Content> Device<T, C> {
         Ok(self.durable.checkpoint()?)
     }
 
+    /// Makes the next write replace the storage's contents. Call it if an asynchronous write has failed, and the device goes on.
+    pub fn store_again(&mut self) {
+        self.durable.store_again();
+    }
+
+    /// Returns a value that changes with all that must be stored before it is sent: an edit, a rebase, or a step of a deletion.
+    /// If a write fails while it stays the same, the device's messages may still be sent.
+    #[must_use]
+    pub fn authorship(&self) -> (ActorId, u64, usize) {
+        let deletion = if self.metadata.is_deleting { 1 + self.metadata.lives.len() } else { 0 };
+        (*self.durable.actor(), self.count_own(self.version()), deletion)
+    }
+
     /// Takes in what another holder of the same storage has appended, such as another browser tab. Holders must take turns,
     /// and follow at the start of each. Returns `false` if the storage must be opened again instead, for [`Self::take_over`].
     #[must_use]
@@ -67,11 +83,11 @@ impl<T: Storage, C: Content> Device<T, C> {
         let stored_count = |actor| first_deferred(actor).map_or(ours.of(actor), |change| change.after).count;
         let dropped: Vec<_> =
             ours.actors().filter(|actor| stored_count(actor) > theirs.of(actor).count).copied().collect();
-        // An initial change also goes when the document turns out to exist. That is no reset, so edits on it are kept.
-        let is_reset = dropped.iter().any(|actor| {
-            !self.is_initial_actor(actor) || stored.metadata.lives.is_empty() || stored.metadata.is_deleting
-        });
-        let has_lost_base = !dropped.is_empty() || stored.metadata.withdrawals != self.metadata.withdrawals;
+        let has_withdrawn = stored.metadata.withdrawals != self.metadata.withdrawals;
+        // Changes also go when they are withdrawn, and an initial one when the document turns out to exist. That is no reset.
+        let is_cleared = stored.metadata.lives.is_empty() || stored.metadata.is_deleting;
+        let is_reset = dropped.iter().any(|actor| is_cleared || !(has_withdrawn || self.is_initial_actor(actor)));
+        let has_lost_base = !dropped.is_empty() || has_withdrawn;
         if is_reset || (has_lost_base && deferred.is_empty()) {
             self.durable.become_opening(stored.durable);
             (self.confirmed, self.metadata) = (stored.confirmed, stored.metadata);
@@ -87,22 +103,28 @@ impl<T: Storage, C: Content> Device<T, C> {
         let deferral = self.durable.deferral().expect("there are deferred edits");
         let replaced = &deferral.replaced;
         let mut forks = BTreeMap::from([(*self.durable.actor(), deferral.last_dot + 1)]);
-        forks.extend(dropped.into_iter().map(|actor| (actor, 1)));
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
         let mut exceptions = Exceptions::default();
-        if stored.metadata.withdrawals != self.metadata.withdrawals {
-            // The other holder has taken back refused removals, so only those of the deferred edits count.
+        if has_withdrawn {
+            // The other holder has dealt with all stored edits, so only the deferred ones count.
+            exceptions.forgotten = state.context().minus(stored.durable.state().context());
             exceptions.kept = stored.durable.state().dots();
             for (_, delta) in &deferred {
+                exceptions.forgotten = exceptions.forgotten.minus(&held(delta.touched()));
                 exceptions.kept = exceptions.kept.minus(delta.context());
             }
+            for actor in dropped {
+                forks.entry(actor).or_insert(state.context().max(&actor) + 1);
+            }
+        } else {
+            forks.extend(dropped.into_iter().map(|actor| (actor, 1)));
         }
-        let ours = Ours { state, history, unsent: Vec::new(), replaced, exceptions };
-        let rebased = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
+        let unsent = deferred.iter().map(|(change, _)| change).collect();
+        let ours = Ours { state, history, unsent, replaced, exceptions };
+        let stored_history = stored.durable.unflushed_history().clone();
+        let rebased = ours.onto_from(&forks, stored.durable.state().clone(), stored_history, actor);
         self.durable.take_log(stored.durable);
-        let metadata = DeviceMetadata { has_only_migrations: false, ..stored.metadata };
-        self.replace(rebased.state, rebased.version, actor, metadata, false)?;
-        *self.durable.findings() = rebased.findings;
+        self.replace(rebased, actor, DeviceMetadata { has_only_migrations: false, ..stored.metadata }, false)?;
         Ok(true)
     }
 
@@ -140,44 +162,50 @@ impl<T: Storage, C: Content> Device<T, C> {
             metadata.lives.clone_from(&other.metadata.lives);
         }
         self.link = None;
-        self.replace(merged.state, merged.version, actor, metadata, false)?;
-        *self.durable.findings() = merged.findings;
-        Ok(())
+        Ok(self.replace(merged, actor, metadata, false)?)
     }
 
     /// Returns this copy with the edits that another has made since `base`. They get `fork_actor` if they cannot merge as they are.
     fn merged_with(&self, other: &Self, base: &Self, fork_actor: ActorId) -> Rebased<C> {
-        let (state, version) = (self.durable.state().clone(), self.version().clone());
-        let (known, history) = (&self.durable.unflushed_history().recent, other.durable.unflushed_history());
-        let own = history.recent.iter().filter(|change| other.metadata.secrets.contains_key(&change.actor));
-        let unsent = own.clone().skip(own.count().saturating_sub(other.unsent() as usize));
-        let unsent =
-            unsent.filter(|change| !known.iter().any(|it| it.actor == change.actor && it.head() == change.head()));
+        let state = self.durable.state().clone();
+        let [own_history, history] = [self, other].map(|it| it.durable.unflushed_history());
+        let is_known = |change: &Change| {
+            own_history.recent.iter().any(|it| it.actor == change.actor && it.head() == change.head())
+        };
+        let mut unsent = other.unsent_changes();
+        unsent.retain(|change| !is_known(change));
         let base_state = base.durable.state();
         let replaced = &[C::clone(base_state)];
-        let exceptions = Exceptions::default();
-        let mut apart = Ours { state: other.durable.state(), history, unsent: unsent.collect(), replaced, exceptions };
-        let mut forks = apart.forks(&state, &version);
+        let mut apart =
+            Ours { state: other.durable.state(), history, unsent, replaced, exceptions: Exceptions::default() };
+        let mut forks = apart.forks(&state, self.version());
         if self.metadata.withdrawals != other.metadata.withdrawals {
-            // This copy has taken back refused edits, and has written the others again. Only later ones count.
+            // This copy has taken back refused edits, and has kept the others. Only later ones count.
             let authors = other.metadata.secrets.keys();
             forks = authors.map(|actor| (*actor, base_state.context().max(actor) + 1)).collect();
+            apart.exceptions.forgotten = base_state.context().minus(state.context());
             apart.exceptions.kept = state.dots().minus(&base_state.dots().minus(&apart.state.dots()));
         }
         if !forks.is_empty() {
-            return apart.onto_from(&forks, state, version, fork_actor);
+            return apart.onto_from(&forks, state, own_history.clone(), fork_actor);
         }
-        let mut merged = Rebased::unchanged(state, version);
+        let mut merged = Rebased::unchanged(state, own_history.clone());
         merged.findings.observe_state(apart.state, &merged.state);
         merged.findings.observe_state(&merged.state, apart.state);
         merged.state.take(&apart.state.to_delta());
-        merged.version.join(&history.version);
+        // The edits of the other copy stay edits of their own.
+        for change in &history.recent {
+            if (change.after.count..change.count()).contains(&merged.history.version.of(&change.actor).count) {
+                merged.history.record(Advance::Change(change.clone()));
+            }
+        }
+        merged.history.record(Advance::Jump(history.version.clone()));
         merged
     }
 
     /// Takes another holder's metadata, which may lack the secret of this one's actor.
     fn merge_metadata(&mut self, mut metadata: DeviceMetadata) {
-        let own = self.metadata.secrets.iter().filter(|(actor, _)| self.version().of(actor).count > 0);
+        let own = self.metadata.secrets.iter().filter(|(actor, _)| has_written_as(actor, &self.durable));
         metadata.secrets.extend(
             own.chain(self.metadata.secrets.get_key_value(self.durable.actor()))
                 .map(|(actor, secret)| (*actor, *secret)),

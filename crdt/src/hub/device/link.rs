@@ -12,7 +12,8 @@ use causal::ActorId;
 
 use crate::btree::{BTreeMap, BTreeSet};
 use crate::hub::content::{Content, Synced};
-use crate::hub::device::link::refusal::Refusals;
+use crate::hub::device::link::refusal::Pending;
+use crate::hub::device::link::upload::Upload;
 use crate::hub::device::{Device, Peer, Status};
 use crate::hub::message::{Up, Version};
 use crate::hub::problem::{Problem, ProblemKind};
@@ -32,6 +33,10 @@ pub(super) struct Link<C: Synced> {
     initial: Option<Version>,
     /// Whether the node has refused changes that are no edits, because the user may not write them.
     is_read_only: bool,
+    /// The reason, if it was the bucket's check that has refused them.
+    refusal: Option<Problem>,
+    /// Whether the device knows which document its deletion removes.
+    may_delete: bool,
     /// The actors whose secrets were sent on this connection.
     proved: BTreeSet<ActorId>,
     /// Whether an upload, or the request for a digest, awaits its answer.
@@ -39,7 +44,14 @@ pub(super) struct Link<C: Synced> {
     /// The node's digest, until the next upload.
     digest: Option<Digest<C>>,
     rebase: Rebasing,
-    refusals: Refusals,
+    /// The reason for which the device awaits the whole document, unless that is a plain rebase.
+    pending: Option<Pending>,
+    /// The latest upload of edits.
+    upload: Upload,
+    /// The most edits of the next upload, since the check has refused one.
+    window: Option<usize>,
+    /// The failure of the storage at the last poll. It does not hold up the edits that are stored.
+    storage_problem: Option<Problem>,
     /// The failure that stops uploads, until a rebase or the next connection.
     problem: Option<Problem>,
     pub(super) peers: BTreeMap<u64, Peer>,
@@ -63,10 +75,12 @@ impl<T: Storage, C: Content> Device<T, C> {
             return Status::Deleted;
         }
         let Some(link) = &self.link else { return Status::Offline };
-        if let Some(problem) = &link.problem {
+        let waits_without_edits = link.refusal.is_some() && self.has_no_unsent_edit() && self.unsent() > 0;
+        let refusal = if waits_without_edits { link.refusal.as_ref() } else { None };
+        if let Some(problem) = link.storage_problem.as_ref().or(link.problem.as_ref()).or(refusal) {
             return Status::Failed(problem.clone());
         }
-        let awaits_deletion = link.is_waiting && self.metadata.is_deleting;
+        let awaits_deletion = link.may_delete && self.metadata.is_deleting;
         if link.rebase == Rebasing::Waiting || awaits_deletion {
             return Status::Syncing;
         }
@@ -84,7 +98,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     }
 
     /// Returns whether the device has the secret of an actor.
-    fn is_own(&self, actor: &ActorId) -> bool {
+    pub(super) fn is_own(&self, actor: &ActorId) -> bool {
         self.metadata.secrets.contains_key(actor)
     }
 
@@ -98,7 +112,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         self.version().beyond(stored).only(|actor| has_lost || self.is_own(actor))
     }
 
-    /// Returns whether the device is a reader with defaults or migrations. It has no edit to upload, so it counts as synced.
+    /// Returns whether the device has only defaults or migrations that the node does not take. A reader with those counts as synced.
     fn withholds_changes(&self, link: &Link<C>) -> bool {
         link.is_read_only && self.has_no_unsent_edit()
     }
@@ -111,7 +125,9 @@ impl<T: Storage, C: Content> Device<T, C> {
     /// Starts a subscription to the key. No message of an earlier one may be received after this.
     pub fn connect(&mut self, key: &[u8]) {
         let expected = self.version().clone();
-        let open = Up::Open(key, self.metadata.lives.clone(), expected.clone(), C::IS_TYPED);
+        // A deletion has emptied the copy, but the node must know which edits it has seen.
+        let seen = if self.metadata.is_deleting { &self.metadata.deleted_version } else { &expected };
+        let open = Up::Open(key, self.metadata.lives.clone(), seen.clone(), C::IS_TYPED);
         let mut outbox = vec![open.to_bytes()];
         // A presence lasts only as long as its subscription.
         if !self.presence.is_empty() {

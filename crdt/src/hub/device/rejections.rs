@@ -46,7 +46,7 @@ impl<T: Storage, C: Content> Device<T, C> {
     }
 
     fn whole_value(&self) -> Vec<RejectedChange> {
-        vec![RejectedChange { path: Vec::new(), old: None, new: Some(self.to_json()) }]
+        vec![RejectedChange { new: Some(self.to_json()), ..RejectedChange::default() }]
     }
 
     /// Returns the value that a deletion must keep until it is confirmed, because the value has unsent edits.
@@ -60,7 +60,7 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     /// Returns the changes of an unsent deletion: the edits that it has discarded, and the removal.
     pub(super) fn changes_of_deletion(&self) -> Vec<RejectedChange> {
-        let to = |new| RejectedChange { path: Vec::new(), old: None, new };
+        let to = |new| RejectedChange { new, ..RejectedChange::default() };
         let edits = self.metadata.discarded.as_deref().map(|value| to(Some(value.clone())));
         edits.into_iter().chain([to(None)]).collect()
     }

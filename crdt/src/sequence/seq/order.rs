@@ -180,7 +180,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
     /// Returns the position of a placed element's span, and the element's offset in it. O(log n).
     pub(crate) fn locate(&self, id: Id) -> Option<(Place, usize)> {
         // A stored rope ignores the hint: the real run must need the same nodes as the trial run.
-        let hint = Some(self.hint.place()).filter(|_| !self.placed.is_in_records());
+        let hint = (!self.placed.is_in_records()).then(|| self.hint.place());
         let hinted = hint.and_then(|hint| Some((hint, self.placed.try_get(hint)?.offset_of(id)?)));
         if hinted.is_some() {
             return hinted;
@@ -272,7 +272,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
 
     /// Returns the span that was looked up last, if a new one simply continues it, as in typing.
     fn continued_by(&self, span: &Span<T>) -> Option<Place> {
-        let place = Some(self.hint.place()).filter(|_| self.size.is_none() && self.loose.is_empty())?;
+        let place = (self.size.is_none() && self.loose.is_empty()).then(|| self.hint.place())?;
         let next = || self.placed.next(place).map(|next| self.placed.get(next).id);
         let typed = self.placed.try_get(place)?;
         (typed.is_continued_by(span) && self.fits(typed, span) && next() == span.right).then_some(place)

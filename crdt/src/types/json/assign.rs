@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::kernel::renaming::{after, push_pair};
 use crate::kernel::undo::Renames;
+use crate::types::json::INITIAL;
 use crate::types::json::align;
 use crate::types::json::atom::Atom;
 use crate::types::json::conflicts::ConflictKind;
@@ -26,7 +27,7 @@ pub(super) fn is_same(one: &Value, other: &Value) -> bool {
 }
 
 /// Returns whether a string is nine bytes in Base64, like the names of the Yjs binding's logs and updates.
-fn is_random_name(name: &str) -> bool {
+pub(super) fn is_random_name(name: &str) -> bool {
     name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/'))
 }
 
@@ -136,6 +137,28 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         if replaces { self.replace(value, Some(&old), arrivals) } else { self.assign(&old, value, arrivals) }?;
         debug_assert!(arrivals.is_empty(), "every record that has left arrives");
         Ok(())
+    }
+
+    /// Replaces the [siblings](Json::conflicts) that equal `old` with a string, number, boolean or `null`. Any other sibling stays, so
+    /// the place has a conflict then. If the place holds a container or a text, or `new` is one, this is a [`Self::set`].
+    ///
+    /// Use it for a field that is stored while it is typed in. A `set` would overwrite a value that has arrived in between.
+    ///
+    /// # Errors
+    /// Those of [`Self::set`].
+    pub fn replace_sibling(&mut self, old: &Value, new: impl Into<Value>) -> Result<(), Error<A>> {
+        let new = new.into();
+        let is_scalar = |kind: &Atom| !matches!(kind, Atom::Object | Atom::Array | Atom::Text);
+        let has_increments = self.base.and_then(Json::increments).is_some_and(|it| it.increments().next().is_some());
+        if has_increments || !self.kind().is_some_and(|kind| is_scalar(&kind)) || !is_scalar(&Atom::of(&new)) {
+            return self.set(new);
+        }
+        let old = Atom::of(old);
+        self.or_fail_all(|place| {
+            // A default gives way to any edit.
+            place.atoms().discard(|_, atom| atom.value == old || atom.at == INITIAL);
+            place.put(Atom::of(&new))
+        })
     }
 
     /// Replaces the value with a text, which replicas can then edit together through [`Self::text`]. Of texts that are set

@@ -111,15 +111,35 @@ pub(super) struct Found<'j, A: Actor> {
 }
 
 impl<A: Actor> Found<'_, A> {
-    fn id(&self, derivation: Option<Derivation<A>>) -> String {
-        let link = |link: &Link<A>| match link {
-            Link::Key(key) => align::hash(&key.as_str().into()),
-            Link::Item(id) => derivation.map_or(id.counter, |it| (it.key)(id)),
-        };
+    /// Returns its id. That leaves out the dots which a rescue has minted: any replica may make one, and a node lists conflicts
+    /// before it has stored its own.
+    fn id(&self, root: &Json<A>, derivation: Option<Derivation<A>>) -> String {
+        let mut hash = self.kind as u64;
+        let mut place = Some(root);
+        let mut outer_rescue: Option<Dot<A>> = None;
+        for link in &self.address {
+            place = place.and_then(|outer| outer.place(link)).map(|(inner, _)| inner);
+            let name = match link {
+                Link::Key(key) => align::hash(&key.as_str().into()),
+                Link::Item(id) => {
+                    let rescue = place.and_then(Json::rescue);
+                    let id = rescue.as_ref().map_or(id, |(_, removed)| removed);
+                    let name = match &outer_rescue {
+                        // Every rescue numbers its copy in the same order, from its own id on.
+                        Some(first) if first.actor == id.actor => id.counter.wrapping_sub(first.counter),
+                        _ => derivation.map_or(id.counter, |it| (it.key)(id)),
+                    };
+                    if let Some((first, _)) = rescue {
+                        outer_rescue = Some(first);
+                    }
+                    name
+                }
+            };
+            hash = align::mix(hash, name);
+        }
         let lost = if self.kind == ConflictKind::Move { &self.listed[..] } else { &[] };
-        let moves = lost.iter().map(|it| it.note.cause);
-        let parts = self.address.iter().map(link).chain(self.values.iter().map(align::hash)).chain(moves);
-        format!("{:016x}", parts.fold(self.kind as u64, align::mix))
+        let parts = self.values.iter().map(align::hash).chain(lost.iter().map(|it| it.note.cause));
+        format!("{:016x}", parts.fold(hash, align::mix))
     }
 }
 
@@ -233,7 +253,7 @@ impl<A: Actor> Json<A> {
             if is_ignored && found.kind == ConflictKind::Siblings {
                 continue;
             }
-            let id = found.id(derivation);
+            let id = found.id(self, derivation);
             let mut values = found.values;
             if found.kind == ConflictKind::Move {
                 let wanted = found.wanted.and_then(|wanted| self.pointer_to(&wanted));
@@ -388,7 +408,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub fn resolve(&mut self, id: &str, choice: usize) -> Result<bool, Error<A>> {
         let root = self.contents();
         let Some(found) =
-            root.questions(self.session.derivation).into_iter().find(|it| it.id(self.session.derivation) == id)
+            root.questions(self.session.derivation).into_iter().find(|it| it.id(&root, self.session.derivation) == id)
         else {
             return Ok(false);
         };
@@ -414,7 +434,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let mut has_deferred = false;
             // The search lists a place before those inside it, so only the last resolved one can be around the next.
             for found in root.questions(derivation) {
-                let id = found.id(derivation);
+                let id = found.id(&root, derivation);
                 let Some(&choice) = choices.get(&id) else { continue };
                 if last_address.as_ref().is_some_and(|last| found.address.starts_with(last)) {
                     has_deferred = true;

@@ -22,6 +22,29 @@ pub(super) enum Touch {
 }
 
 impl<A: Actor> Json<A> {
+    /// Returns whether a delta writes inside a value that this state no longer has. O(the places that the delta names).
+    #[cfg(any(unix, windows))]
+    pub(crate) fn has_removed_target_of(&self, delta: &Self) -> bool {
+        use crate::DotStore as _;
+
+        if !self.shows() {
+            // An insertion does not show in a delta, which lacks its anchor. Nor does an edit of an element.
+            return if delta.shows() { delta.is_remnant() } else { delta.has_edits() };
+        }
+        // A flat value is new as a whole.
+        if delta.fields.flat().is_some() {
+            return false;
+        }
+        let nothing = Self::default();
+        for (link, theirs, _) in delta.places() {
+            let ours = self.place(&link).map_or(&nothing, |(inner, _)| inner);
+            if ours.has_removed_target_of(theirs) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Returns the outermost places at which a merge has added or removed anything but notes. O(what it has).
     pub(super) fn touched_places(effect: [&Self; 2]) -> Vec<(Address<A>, Touch)> {
         let mut found = Vec::new();

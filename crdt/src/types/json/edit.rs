@@ -174,7 +174,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         self.field(|it| &*it.fields, |it| &mut *it.fields)
     }
 
-    fn atoms(&mut self) -> Edit<'_, Atoms<A>> {
+    pub(super) fn atoms(&mut self) -> Edit<'_, Atoms<A>> {
         self.field(|it| &it.fields.atoms, |it| &mut it.fields.atoms)
     }
 

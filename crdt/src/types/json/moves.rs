@@ -194,7 +194,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             place.pack(&value, Reason { motive: Motive::Rescue, rank: value.last_rank().next(), takes_all: true })
         })?;
         self.hide(address)?;
-        self.arrive_hidden(address, &parcel)
+        self.arrive_hidden(address, parcel)
     }
 
     /// Takes a value that the state has dropped, with the edits that have come to its place.
@@ -279,11 +279,15 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     /// Puts a value into an element that does not show, beside a removed one.
-    pub(super) fn arrive_hidden(&mut self, beside: &[Link<A>], parcel: &Parcel<A>) -> Result<(), Error<A>> {
+    pub(super) fn arrive_hidden(&mut self, beside: &[Link<A>], mut parcel: Parcel<A>) -> Result<(), Error<A>> {
         let [array @ .., Link::Item(removed)] = beside else { unreachable!("only an element is rescued") };
+        // The id of its conflict must not depend on who has rescued it.
+        if let Parcel::Copy(_, arrival) = &mut parcel {
+            arrival.settles.insert(removed.clone());
+        }
         self.at_address(array, &mut |array| {
             let id = array.list().insert_hidden(removed)?;
-            array.list().into_item(id).unpack(parcel).map(drop)
+            array.list().into_item(id).unpack(&parcel).map(drop)
         })
     }
 }

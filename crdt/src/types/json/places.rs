@@ -61,6 +61,24 @@ impl<A: Actor> Json<A> {
         if is_member(address) { place.shows() } else { !is_removed }
     }
 
+    /// Returns whether one of these consecutive deltas edits a container that is older than all of them, and is not present here.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn has_lost_edited_container(&self, deltas: &[&Self]) -> bool {
+        let mut created = std::collections::BTreeSet::<Address<A>>::new();
+        let mut is_found = false;
+        for delta in deltas {
+            delta.each_place(&mut |address, place, _| {
+                if place.has_atoms() {
+                    created.insert(address.to_vec());
+                }
+                if let Some((_, container)) = address.split_last() {
+                    is_found |= !created.contains(container) && !self.is_present(container);
+                }
+            });
+        }
+        is_found
+    }
+
     /// Returns whether an address is that of a removed element, which has at most the edits that its removal had not seen.
     pub(super) fn is_discarded(&self, address: &[Link<A>]) -> bool {
         let is_whole = |place: &Self| place.shows() && !place.is_remnant();

@@ -211,7 +211,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             (_, Some(parcel)) => parcel,
             (Whereabouts::Dropped(now, removed), _) if to.is_hidden() => {
                 let parcel = self.take_dropped(now, removed, Motive::Rescue)?;
-                return self.arrive_hidden(if is_member(now) { &to.address } else { now }, &parcel);
+                return self.arrive_hidden(if is_member(now) { &to.address } else { now }, parcel);
             }
             (Whereabouts::Dropped(now, removed), _) => self.take_dropped(now, removed, Motive::Revival)?,
             _ => return Ok(()),

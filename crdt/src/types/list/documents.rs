@@ -169,11 +169,6 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
             && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))
     }
 
-    /// Iterates over all slots of an item, also the stale ones. O(n).
-    pub(crate) fn all_slots_of<'l>(&'l self, id: &'l Dot<A>) -> impl Iterator<Item = Dot<A>> + use<'l, A, S> {
-        self.slots.dotted().filter(move |(_, slot)| slot.item.0 == *id).map(|(dot, _)| dot)
-    }
-
     /// Returns a delta for `theirs` with all that gets a new name.
     pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>, value: impl Fn(&S, &S) -> S) -> Self {
         let name = |id: &ItemId<A>| rebase.new_name(&id.0).map_or_else(|| id.clone(), ItemId);

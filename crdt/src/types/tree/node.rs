@@ -37,7 +37,7 @@ pub(super) struct Location {
 
 /// An insertion or a move.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     pub(super) at: Hlc,
     pub(super) to: Location,
     /// The node's earlier locations, the latest first. It returns to one if the move closes a cycle.
@@ -59,6 +59,14 @@ pub(crate) struct Removal<A> {
     pub(crate) is_dismissal: bool,
     /// The dots in the subtree that its author gave up. Any other write there is a conflict.
     pub(crate) seen: CausalContext<A>,
+}
+
+#[cfg(feature = "hub")]
+impl Placement {
+    /// Returns the parent that it gives its node, and those to which the node may return.
+    pub(crate) fn into_parents(self) -> impl Iterator<Item = NodeId> {
+        self.fallbacks.into_iter().chain([self.to]).filter_map(|location| location.parent)
+    }
 }
 
 impl<A> Payload<A> for Placement {

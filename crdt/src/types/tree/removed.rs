@@ -46,6 +46,14 @@ impl<S: DotStore> Tree<S> {
         subtrees
     }
 
+    /// Returns the dots of the values in those subtrees.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn dots_of_removed_values(&self) -> CausalContext<S::Actor> {
+        let ids = self.disposable_subtrees().into_iter().flat_map(|subtree| subtree.nodes);
+        let values = ids.filter_map(|id| self.nodes.get(&id)).map(|node| &node.value);
+        crate::kernel::runs::collect(|visit| values.for_each(|value| value.each_stray(&S::default(), visit)))
+    }
+
     fn hidden_subtree(&self, root: NodeId, children: &Children) -> HiddenSubtree<S> {
         let mut nodes = Vec::new();
         let mut conflicts: Vec<TreeConflict<S>> = Vec::new();

@@ -283,12 +283,8 @@ impl<'n> Viewer<'n> {
             ("list", _) => convert(any, false).map(|list: List<Any<ActorId>>| {
                 let element = |(index, any)| self.under(PathSegment::Index(index), |it| it.store(any, inner));
                 let shown: Vec<Value> = list.iter().enumerate().map(element).collect();
-                // Each sibling has one more element that was removed while it was edited.
-                let siblings = std::mem::take(&mut self.siblings);
-                let removed: Vec<Value> = list.conflicts().map(|(_, any)| self.store(any, inner)).collect();
-                self.siblings = siblings;
-                let with = |element: Value| Value::from([shown.clone(), vec![element]].concat());
-                self.first_of([shown.clone().into()].into_iter().chain(removed.into_iter().map(with)).collect())
+                let removed = self.unlisted(|it| list.conflicts().map(|(_, any)| it.store(any, inner)).collect());
+                self.with_removed(shown, removed)
             }),
             ("tree", _) => convert(any, false).map(|tree| self.tree(&tree, inner)),
             ("member", [_, value]) => Some(self.part(any, 1, value)),
@@ -317,7 +313,35 @@ impl<'n> Viewer<'n> {
             let value = self.under(PathSegment::Index(index), show);
             json!({"id": id.to_string(), "parent": tree.parent(id).map(|it| it.to_string()), "value": value})
         };
-        tree.iter().enumerate().map(row).collect()
+        let shown: Vec<Value> = tree.iter().enumerate().map(row).collect();
+        let mut hidden = Vec::new();
+        for conflict in tree.conflicts().into_iter().filter(|it| !tree.contains(it.node)) {
+            hidden.push((conflict.node, conflict.value));
+            hidden.extend(conflict.descendants);
+        }
+        let hidden = self.unlisted(|it| {
+            let row =
+                |(id, any): &(NodeId, _)| json!({"id": id.to_string(), "parent": null, "value": it.store(any, name)});
+            hidden.iter().map(row).collect()
+        });
+        self.with_removed(shown, hidden)
+    }
+
+    /// Runs `show` without listing the siblings that it meets.
+    fn unlisted(&mut self, show: impl FnOnce(&mut Self) -> Vec<Value>) -> Vec<Value> {
+        let siblings = std::mem::take(&mut self.siblings);
+        let values = show(self);
+        self.siblings = siblings;
+        values
+    }
+
+    /// Returns an array. Each of its siblings has one more element, which was removed while it was edited.
+    fn with_removed(&mut self, shown: Vec<Value>, removed: Vec<Value>) -> Value {
+        if removed.is_empty() {
+            return shown.into();
+        }
+        let with = |element: Value| Value::from([shown.clone(), vec![element]].concat());
+        self.first_of([shown.clone().into()].into_iter().chain(removed.into_iter().map(with)).collect())
     }
 
     fn json(&mut self, json: &Json) -> Value {

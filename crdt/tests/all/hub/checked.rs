@@ -1,6 +1,7 @@
 //! Checked uploads: what the function sees, and what a device does with a refusal.
 
 mod random;
+mod whole;
 
 use crdt::hub::{RejectionCause, Target, Typed};
 use serde_json::Value;
@@ -179,7 +180,7 @@ fn refused_removal_brings_back_the_whole_record() {
     let (value, listed) = outcome(&mut node, &mut phone);
     assert_eq!(
         (&value["todo"], listed),
-        (&json!([card(1), card(2)]), json!([[{"path": ["todo", 0], "old": card(1)}]]))
+        (&json!([card(1), card(2)]), json!([[{"path": ["todo", 0], "old": card(1), "record": 1}]]))
     );
 }
 
@@ -320,7 +321,7 @@ fn refused_move_brings_back_the_copy_of_a_rival_that_has_used_a_member() {
             drag(&mut other, "todo.0", "current");
         }
         node.sync(&mut other);
-        for (from, to) in [("todo.0", "done.0"), ("done.0", "vault.0"), ("vault.0", "done.0"), ("done.0", "vault.0")] {
+        for (from, to) in [("todo.0", "vault.0"), ("vault.0", "done.0"), ("done.0", "vault.0")] {
             drag(&mut phone, from, to);
         }
         set(&mut phone, "todo.0.title", "Roof");
@@ -350,17 +351,17 @@ fn refused_edit_inside_a_record_keeps_its_move() {
     set(&mut phone, "done.0.approved", true);
     let (value, listed) = outcome(&mut node, &mut phone);
     assert_eq!((&value["todo"], &value["done"]), (&json!([card(2)]), &json!([card(1)])));
-    assert_eq!(listed, json!([[{"path": ["done", 0, "approved"], "old": false, "new": true}]]));
+    assert_eq!(listed, json!([[{"path": ["done", 0, "approved"], "old": false, "new": true, "record": 1}]]));
 }
 
 #[test]
-fn refusal_without_a_place_takes_back_all() {
+fn each_refused_edit_is_listed_by_itself() {
     let (mut node, mut phone) = board();
     let before = phone.to_value();
     node.check = Some(|review| Some(review.refuse(&[], "closed")));
     set(&mut phone, "title", "Roof");
     phone.edit(|root| root.remove("approved")).unwrap();
-    let listed = json!([[{"path": ["approved"], "old": false}, {"path": ["title"], "new": "Roof"}]]);
+    let listed = json!([[{"path": ["title"], "new": "Roof"}], [{"path": ["approved"], "old": false}]]);
     assert_eq!(outcome(&mut node, &mut phone), (before, listed));
 }
 
@@ -372,10 +373,11 @@ fn refused_migration_is_taken_back_whole() {
             Ok(root.key("approved").set("no").and(root.key("version").set(2))?)
         })
     };
-    let before = phone.to_value();
+    let mut expected = phone.to_value();
+    expected["title"] = "Roof".into();
     assert_eq!(migrate(&mut phone), Ok(true));
     set(&mut phone, "title", "Roof");
-    assert_eq!(outcome(&mut node, &mut phone).0, before);
+    assert_eq!(outcome(&mut node, &mut phone).0, expected);
     node.check = None;
     assert_eq!(migrate(&mut phone), Ok(true), "the document does not count as migrated");
 }
@@ -389,10 +391,11 @@ fn refused_rename_is_taken_back_with_its_migration() {
         let [from, to] = ["old", "approved"].map(|name| [PathSegment::Name(name.into())]);
         it.migrate::<crdt::hub::DeviceError>("v2", |_, root| Ok(root.move_value(&from, &to)?))
     };
-    let before = phone.to_value();
+    let mut expected = phone.to_value();
+    expected["title"] = "Roof".into();
     assert_eq!(migrate(&mut phone), Ok(true));
     set(&mut phone, "title", "Roof");
-    assert_eq!(outcome(&mut node, &mut phone).0, before);
+    assert_eq!(outcome(&mut node, &mut phone).0, expected);
     node.check = None;
     assert_eq!(migrate(&mut phone), Ok(true), "the document does not count as migrated");
 }
@@ -466,7 +469,7 @@ fn typed_document_is_checked_too() {
         (phone.status(), phone.to_json(), node.hub.json().to_value()),
         (Status::Synced, json!({"likes": 1}), json!({"likes": 1}))
     );
-    assert_eq!(phone.rejected()[0].changes[0].new, Some(json!({"approved": 1, "likes": 1})));
+    assert_eq!(phone.rejected()[0].to_json()["changes"], json!([{"path": ["approved"], "new": 1}]));
 }
 
 /// Another tab has the refused removal in memory, and goes on counting and typing, while this one takes it back.
@@ -513,12 +516,4 @@ fn hundred_refusals_in_a_row_spare_the_other_edits() {
     (0..100).for_each(|n| phone.edit(|root| root.key("vault").array().push()?.set(n)).unwrap());
     let (value, listed) = outcome(&mut node, &mut phone);
     assert_eq!((&value["title"], listed.as_array().unwrap().len()), (&json!("Roof"), 100));
-}
-
-#[test]
-fn pointer_that_matches_no_change_refuses_all() {
-    let (mut node, mut phone) = board();
-    node.check = Some(|review| Some(review.refuse(&[Target::Pointer("/nothing/here")], "closed")));
-    set(&mut phone, "title", "Roof");
-    assert_eq!(outcome(&mut node, &mut phone).1, json!([[{"path": ["title"], "new": "Roof"}]]));
 }

@@ -94,3 +94,29 @@ fn rebase_keeps_the_ids_of_nodes_and_makes_no_conflict_of_a_removal() {
     let conflicts: Vec<_> = online.pages.conflicts().iter().map(|it| (it.kind, it.node)).collect();
     assert_eq!(conflicts, [(TreeConflictKind::EditedInRemoved, other)]);
 }
+
+#[test]
+fn device_that_moves_a_node_out_of_a_removed_one_gets_the_value_that_was_withheld() {
+    for is_cut_off in [false, true] {
+        let mut node = Node::default();
+        let [mut remover, mut mover] = [1, 2].map(device);
+        let folder = remover.edit(|book| book.pages().push(None)).unwrap();
+        let page = remover.edit(|book| book.pages().push(Some(folder))).unwrap();
+        node.sync(&mut remover);
+        node.sync(&mut mover);
+        remover.edit(|book| book.pages().at(page)?.push("text")).unwrap();
+        remover.edit(|book| book.pages().remove(folder)).unwrap();
+        node.sync(&mut remover);
+        mover.edit(|book| book.pages().move_to(page, None, 0)).unwrap();
+        if is_cut_off {
+            mover.connect(b"k");
+            let mut subscription = crdt::hub::Subscription::default();
+            let opened = mover.poll().into_iter().flat_map(|it| node.receive(&mut subscription, &it));
+            opened.for_each(|it| mover.receive(&it));
+            mover.poll().iter().for_each(|it| drop(node.receive(&mut subscription, it)));
+            assert_eq!(node.hub.json().to_value()["pages"][0]["value"], "text");
+        }
+        node.sync(&mut mover);
+        assert_eq!(json!(mover.pages)[0]["value"], "text");
+    }
+}

@@ -132,6 +132,11 @@ fn third_move_brings_no_removed_member_back() {
 }
 
 #[test]
+fn item_survives_moves_that_arrive_beside_erased_letters() {
+    check(442, ERASURES, true);
+}
+
+#[test]
 fn element_that_two_peers_have_shifted_keeps_a_slot() {
     check(1_727, ERASURES, false);
 }
@@ -159,6 +164,41 @@ fn copy_that_arrives_after_the_note_of_it_is_no_erasure() {
         reader.repair(5).unwrap();
     }
     assert_eq!(reader.to_value()["done"], json!([{"id": 0, "owner": "Bob"}]));
+}
+
+#[test]
+fn anchor_of_an_insertion_survives_when_its_card_has_moved_on_and_loses() {
+    let [mut ann, mut bob, mut cleo] =
+        [1, 2, 3].map(|actor| crdt::Replica::<Json>::new(causal::Minter::once(ActorId(actor))));
+    let insert = |replica: &mut crdt::Replica<Json>, column, id: u32| {
+        replica.edit(|root| {
+            root.at(&first_in(column), |it| it.key("notes").text().insert(0, &id.to_string()))?;
+            root.at(&first_in(column), |it| it.key("items").array().insert(0)?.set(json!({"id": id})))
+        })
+    };
+    let shift = |replica: &mut crdt::Replica<Json>, at_ms, from, to| {
+        replica.edit_at(at_ms, |root| root.move_value(&first_in(from), &first_in(to))).unwrap()
+    };
+    let created = ann
+        .edit(|root| {
+            root.set(json!({"todo": [{"id": 0, "items": []}], "doing": [], "done": []}))?;
+            root.at(&first_in("todo"), |card| card.key("notes").set_text(""))
+        })
+        .unwrap();
+    cleo.apply(&created).unwrap();
+    let mut causes = vec![created, insert(&mut ann, "todo", 1).unwrap(), shift(&mut ann, 1, "todo", "done")];
+    causes.iter().for_each(|delta| bob.apply(delta).unwrap());
+    causes.extend([insert(&mut bob, "done", 2).unwrap(), shift(&mut ann, 2, "done", "doing")]);
+    ann.apply(&causes[3]).unwrap();
+    let followed = ann.repair(5).unwrap();
+    let _ = shift(&mut cleo, 3, "todo", "done");
+    let _ = shift(&mut cleo, 4, "done", "todo");
+
+    for batch in [causes, followed] {
+        batch.iter().for_each(|delta| cleo.apply(delta).unwrap());
+        cleo.repair(6).unwrap();
+        assert_eq!(cleo.to_value()["todo"], json!([{"id": 0, "items": [{"id": 2}, {"id": 1}], "notes": "21"}]));
+    }
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Ledger {
 
 fn lists(conflict: &TreeConflict<AwSet<u64>>, node: NodeId, write: Write) -> bool {
     let below = conflict.descendants.iter().find(|(id, _)| *id == node).map(|(_, marks)| marks);
-    let own = Some(&conflict.value).filter(|_| conflict.node == node);
+    let own = (conflict.node == node).then_some(&conflict.value);
     let is_move = matches!(conflict.kind, Kind::LostMove | Kind::Cycle);
     match write {
         Write::Place(parent) => {

@@ -86,7 +86,7 @@ impl AntiEntropy<'_> {
         if !has_fixed_owners || has_hinted_writes {
             return false;
         }
-        let can_write = self.local.can_be_read_now(partition) && !self.local.needs_incarnation;
+        let can_write = self.local.can_be_read_now(partition) && self.local.can_mint(partition);
         can_write && replicas.serving.iter().all(has_clock)
     }
 

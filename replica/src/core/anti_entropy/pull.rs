@@ -4,9 +4,9 @@ use crate::core::anti_entropy::AntiEntropy;
 use crate::core::anti_entropy::in_flight::RepairRequest;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{ANSWER_TIMEOUT_MS, Action};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::{Message, MissingKeys, Page, SurveyAnswer, Ticket};
+use crate::message::{Message, MissingKeys, Page, SurveyAnswer};
 use crate::partition::{Backlog, Partition, Receiver};
 use crate::vector_clock::Context;
 

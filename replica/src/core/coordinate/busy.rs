@@ -5,12 +5,15 @@
 //! coordinator before it does at its sender.
 
 use crate::core::RequestId;
-use crate::core::coordinate::{Awaited, Coordinator, Origin};
+use crate::core::coordinate::{Awaited, Coordinator, CoordinatorState, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::id::{NodeId, PartitionId};
 
 /// An older request gets no more time. It may have been lost, and a node that is always busy would keep it waiting for ever.
 pub(super) const MAX_BUSY_WAIT_MS: u64 = 120_000;
+
+/// The time after a pause in which a node finds its peers again.
+const RECONNECT_MS: u64 = 700;
 
 /// A time for which a node was busy.
 pub(super) struct BusyTime<'a> {
@@ -32,6 +35,25 @@ impl BusyTime<'_> {
     }
 }
 
+impl CoordinatorState {
+    /// Takes a pause of this process out of its own clients' timeouts. No other node has a deadline for those.
+    pub(super) fn allow_pause(&mut self, pause_ms: u64, now_ms: u64) {
+        self.resumed_at_ms = Some(now_ms);
+        let pending = self.pending_requests.values_mut().map(|it| (it.origin, &mut it.deadline_ms));
+        for (origin, deadline_ms) in pending.chain(self.queue.deadlines()).chain(self.pipelines.deadlines()) {
+            if matches!(origin, Origin::Client(_)) {
+                *deadline_ms = deadline_ms.saturating_add(pause_ms);
+            }
+        }
+    }
+
+    /// Returns whether this time is before or just after the last pause. What this node then knew of its peers, or sent them, may be void.
+    #[inline]
+    pub(super) fn is_near_pause(&self, at_ms: u64) -> bool {
+        self.resumed_at_ms.is_some_and(|resumed_ms| at_ms < resumed_ms + RECONNECT_MS)
+    }
+}
+
 impl Coordinator<'_> {
     /// See [`Turn::allow_busy_time`](crate::Turn::allow_busy_time).
     pub(in crate::core) fn extend_for_busy_node(
@@ -44,7 +66,7 @@ impl Coordinator<'_> {
         let busy = &BusyTime { node, ms, now_ms: turn.now.mono_ms, has_own_timeout };
         let Some(view) = self.local.view.clone() else { return };
         // Requests go past an impaired node, and those that cannot must fail.
-        if !self.state.waits_for_busy_nodes || view.is_impaired(busy.node) {
+        if view.is_impaired(busy.node) {
             return;
         }
         let is_own = busy.node == self.local.me.node;

@@ -1,25 +1,30 @@
 //! The coordinator's part in the events of a core, and in the work of the parts above it.
 
-use crate::capabilities::Capabilities;
 use crate::core::coordinate::{Coordinator, CoordinatorState, Origin};
 use crate::core::local::turn_state::TurnState;
-use crate::core::{Action, HedgeCount};
+use crate::core::{Action, HedgeCount, RetryPolicy};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
-use crate::message::Ticket;
+use crate::quorum::Route;
 
 impl CoordinatorState {
-    /// Uses exactly the mechanisms that all nodes can take part in.
-    pub(in crate::core) fn enable_mechanisms(&mut self, common: Capabilities) {
-        self.confirmations.is_enabled = common.has(Capabilities::CONFIRMATIONS);
-        self.handovers.is_enabled = common.has(Capabilities::HANDOVERS);
-        self.waits_for_busy_nodes = common.has(Capabilities::BUSY_NOTICES);
+    pub(in crate::core) fn set_handovers(&mut self, is_enabled: bool) {
+        self.handovers.is_enabled = is_enabled;
+    }
+
+    pub(in crate::core) fn confirm_reads(&mut self) {
+        self.confirmations.is_enabled = true;
     }
 
     /// Returns whether a request waits in a queue that later work would overtake.
     #[inline]
     pub(in crate::core) fn has_queued_requests(&self) -> bool {
-        !self.old_routes.is_empty() || !self.pipelines.is_empty()
+        !self.old_routes.is_empty() || !self.pipelines.is_empty() || self.has_proposals()
+    }
+
+    #[inline]
+    pub(in crate::core) fn has_proposals(&self) -> bool {
+        !self.proposals.is_idle()
     }
 
     /// Returns whether a new request of this sender would have to queue behind an earlier one.
@@ -31,16 +36,12 @@ impl CoordinatorState {
     /// Returns whether a request that waits may be able to start now.
     #[inline]
     pub(in crate::core) fn has_woken_requests(&self) -> bool {
-        self.pipelines.has_woken()
+        self.pipelines.has_woken() || self.localities.has_ended_runs()
     }
 
     /// Has the partition's first requests tried again at the end of the event.
     pub(in crate::core) fn wake_requests(&mut self, partition: PartitionId) {
         self.pipelines.wake(partition);
-    }
-
-    pub(in crate::core) fn is_pending(&self, ticket: Ticket) -> bool {
-        self.pending_requests.contains_key(&ticket)
     }
 
     #[inline]
@@ -52,11 +53,6 @@ impl CoordinatorState {
     #[inline]
     pub(in crate::core) fn note_message_from(&mut self, node: NodeId) {
         self.hedges.clear_slow(node);
-    }
-
-    /// Another owner may have executed during a pause of this process, so this node claims its partitions again.
-    pub(in crate::core) fn note_pause(&mut self, pause_ms: u64) {
-        self.handovers.lapse_after_pause(pause_ms);
     }
 
     /// Has this node claim a partition again before its next write.
@@ -71,9 +67,15 @@ impl CoordinatorState {
 
     /// Forgets the earlier attempts of the requests that these actions of a turn answer.
     #[inline]
-    pub(in crate::core) fn end_attempts(&mut self, actions: &mut [Action]) {
+    pub(in crate::core) fn end_attempts(&mut self, actions: &mut [Action], now_ms: u64) {
         if !self.attempts.is_empty() {
             self.attempts.end(actions);
+        }
+        if !self.names.is_empty() {
+            self.names.end(actions);
+        }
+        if !self.localities.is_idle() {
+            self.localities.end(actions, now_ms);
         }
     }
 
@@ -84,7 +86,8 @@ impl CoordinatorState {
 
     /// See [`Core::has_requests_in_flight`](crate::Core::has_requests_in_flight).
     pub(in crate::core) fn has_requests_in_flight(&self) -> bool {
-        !self.pending_requests.is_empty() || !self.queue.is_empty() || !self.pipelines.is_empty()
+        let has_unstarted = !self.pipelines.is_empty() || self.localities.has_ended_runs();
+        !self.pending_requests.is_empty() || !self.queue.is_empty() || has_unstarted
     }
 
     /// See [`Core::take_hedges`](crate::Core::take_hedges).
@@ -94,6 +97,16 @@ impl CoordinatorState {
 }
 
 impl Coordinator<'_> {
+    /// Another owner may have executed during a pause of this process, so this node claims its partitions again.
+    #[cold]
+    pub(in crate::core) fn note_pause(&mut self, pause_ms: u64, now_ms: u64) {
+        self.state.handovers.lapse_after_pause(pause_ms);
+        self.state.names.note_pause();
+        if self.local.settings.repeats_writes == RetryPolicy::Once && !self.local.is_only_node {
+            self.state.allow_pause(pause_ms, now_ms);
+        }
+    }
+
     /// Moves the requests in flight to a new view.
     pub(in crate::core) fn follow_view(&mut self, turn: &mut TurnState<'_>, before: Option<&View>, view: &View) {
         if let Some(before) = before {
@@ -119,6 +132,9 @@ impl Coordinator<'_> {
         if !self.state.terms.is_idle() {
             self.resume_votes(turn, partition);
         }
+        if self.state.has_proposals() {
+            Route::both(partition).into_iter().for_each(|route| self.resume_proposals(turn, route));
+        }
         if !self.state.pending_write_backs.is_empty() {
             self.try_finish_write_backs(turn, partition);
         }
@@ -131,8 +147,14 @@ impl Coordinator<'_> {
         if !self.state.old_routes.is_empty() {
             self.end_old_routes(turn.now.mono_ms, only_partition);
         }
+        if self.state.localities.has_ended_runs() {
+            self.start_next_runs(turn);
+        }
         if self.state.pipelines.has_woken() {
             self.advance_woken(turn);
+        }
+        if self.state.proposals.has_due() {
+            self.propose_due(turn);
         }
         if self.state.handovers.has_due_grants() {
             self.send_due_grants(turn);

@@ -6,8 +6,8 @@ use crate::core::Action;
 use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
 use crate::core::local::durability::{Deferred, WaitFor};
 use crate::core::local::turn_state::TurnState;
-use crate::id::NodeId;
-use crate::message::{Message, Ticket};
+use crate::id::{NodeId, Ticket};
+use crate::message::Message;
 use crate::operation::{ByteString, Failure, OwnerReport};
 use crate::quorum::{AckLevel, Part};
 
@@ -55,7 +55,7 @@ impl Coordinator<'_> {
         let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
         self.state.pending_requests.insert(ticket, task.into_pending(turn, awaited));
-        let unsynced_batch = self.local.awaited_batch(WaitFor::OnDisk(self.local.last_batch_of(partition)));
+        let unsynced_batch = self.local.awaited_batch(WaitFor::OnDisk(self.local.last_change_of(partition)));
         match unsynced_batch {
             Some(seq) if ack_level == AckLevel::Disk => {
                 self.local.defer(seq, Deferred::OwnReport(ticket, Box::new(own)))

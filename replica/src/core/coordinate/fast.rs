@@ -20,11 +20,9 @@ use crate::core::coordinate::{Coordinator, CoordinatorState, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::{MemberIndex, Owners};
 use crate::core::{RequestId, Reservation};
-use crate::id::{Dot, NodeId, PartitionId};
-use crate::message::Ticket;
+use crate::id::{Dot, NodeId, PartitionId, Ticket};
 use crate::model::place::CellKind;
 use crate::operation::{Operation, Request};
-use crate::pack::bundle::Reply;
 use crate::partition::{Applied, Partition};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 use crate::vector_clock::MAX_RUN_EVENTS;
@@ -100,7 +98,7 @@ impl Coordinator<'_> {
         if !self.takes_requests() || self.local.jobs.is_busy(partition) {
             return false;
         }
-        if self.local.partitions_to_bootstrap.contains(&partition) {
+        if self.local.partitions_to_bootstrap.contains(&partition) || self.has_orphaned_proposal(partition.into()) {
             return false;
         }
         // The first test spares the look-up.
@@ -121,7 +119,7 @@ impl Coordinator<'_> {
     #[inline]
     pub(in crate::core) fn plan_fast(&self, request: &Request) -> Option<Plan> {
         // A session may have to wait for the partition's clock, and the queue waits only for replies.
-        if request.session.is_some() {
+        if request.session.is_some() || request.name.is_some() {
             return None;
         }
         self.plan_quorum(request.partition, request.quorum)
@@ -191,7 +189,12 @@ impl Coordinator<'_> {
                 if coordinates && self.has_spare_dots(request.partition) {
                     self.write_fast(turn, caller, plan, request);
                     Ok(())
-                } else if !coordinates && plan.needed <= SMALL_QUORUM {
+                } else if !coordinates
+                    && plan.needed <= SMALL_QUORUM
+                    // A bundle has no place for an author.
+                    && request.author.is_none()
+                    && !self.needs_name(turn, caller.origin(), &request)
+                {
                     self.forward_fast(turn, caller, plan, request);
                     Ok(())
                 } else {
@@ -207,13 +210,17 @@ impl Coordinator<'_> {
     fn may_execute_now(&self, caller: Caller, request: &Request) -> bool {
         self.state.handovers.holds(request.route())
             && !self.is_cancelled(caller.origin())
+            && !self.state.hides_decision_from(self.local.me.node, request.route())
             && self.local.view.as_ref().is_some_and(|view| !self.awaits_ping(view, caller.origin(), request))
     }
 
-    /// Returns whether this incarnation is far from the most dots that it may mint in a partition.
+    /// Returns whether this incarnation's next dots in a partition are free, and far from the most that it may mint.
     #[inline]
     fn has_spare_dots(&self, partition: PartitionId) -> bool {
-        self.local.partitions.get(partition).is_some_and(|copy| copy.minted() < MAX_RUN_EVENTS / 2)
+        self.local
+            .partitions
+            .get(partition)
+            .is_some_and(|copy| copy.minted() < MAX_RUN_EVENTS / 2 && !copy.has_reserved_dots())
     }
 
     /// Starts a write on the fast path if it may take that, and returns it otherwise. Nothing may be ahead of it in its pipeline.
@@ -246,10 +253,8 @@ impl Coordinator<'_> {
         from: NodeId,
         member: Option<MemberIndex>,
         ticket: Ticket,
-        reply: Reply,
+        level: AckLevel,
     ) {
-        // Only nodes before 0.5.0 have their digests checked.
-        let Reply::Held(level) = reply else { return };
         if let Some(member) = member
             && self.state.queue.get(ticket).is_some()
         {

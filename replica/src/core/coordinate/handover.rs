@@ -25,10 +25,10 @@ use crate::cluster::pings::SILENT_AFTER_MS;
 use crate::core::coordinate::{Coordinator, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, TICK_MS};
-use crate::id::{NodeId, PARTITIONS, PartitionId};
+use crate::id::{NodeId, PARTITIONS, PartitionId, Ticket};
 use crate::layout::View;
 use crate::message::handover::Handover;
-use crate::message::{HandoverMessage, Message, Ticket};
+use crate::message::{HandoverMessage, Message};
 use crate::quorum::{Locality, Nodes, Part, Route};
 use crate::vector_clock::Context;
 
@@ -60,7 +60,7 @@ struct Lease {
 
 #[derive(Debug)]
 pub(super) struct Handovers {
-    /// Whether all nodes have [`Capabilities::HANDOVERS`](crate::Capabilities::HANDOVERS).
+    /// See [`Core::with_handovers`](crate::Core::with_handovers).
     pub(super) is_enabled: bool,
     /// The time at which this node last heard that a peer had gone on without it.
     pub(super) bypassed_at_ms: Option<u64>,
@@ -226,7 +226,11 @@ impl Coordinator<'_> {
         // Clocks that were sent during the absence can end the staleness early. Only a grant is known to be newer.
         let was_away = may_be_stale || self.state.handovers.unclaimed_since_absence.contains(&route);
         // While a zone's only owner was away, another zone has taken its requests.
-        if others.is_empty() && was_away { others_on(route.partition.into()) } else { others }
+        let was_replaced = others.is_empty() && was_away;
+        // The last writes of an owner that gives no grant may have reached only other zones, whose clients may have seen them.
+        let earlier_owners = view.replicas_on(route).serving.iter().take_while(|node| **node != view.me);
+        let takes_over = earlier_owners.copied().any(|node| !view.alive.contains(&node) || view.is_passed_over(node));
+        if was_replaced || takes_over { others_on(route.partition.into()) } else { others }
     }
 
     /// Returns whether a claim still waits for an owner's grant or events. It pulls those.
@@ -317,6 +321,9 @@ impl Coordinator<'_> {
             Handover::Abandon(ticket) => self.on_abandoned(turn.now.mono_ms, from, ticket),
             Handover::Unflushed { ticket, answer, clock } => self.on_unflushed(turn, from, ticket, *answer, clock),
             Handover::AskDurable { ticket, clock } => self.on_ask_durable(turn, from, partition, ticket, &clock),
+            Handover::Executed(all) => {
+                all.into_iter().for_each(|executed| self.state.keep_outcome(turn.now.mono_ms, partition, executed));
+            }
             Handover::Durable(ticket) => self.on_durable(turn, ticket),
         }
     }

@@ -14,9 +14,8 @@ use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::route::{Hop, NextHop, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{Actor, Dot, NodeId, PartitionId};
+use crate::id::{Actor, Dot, NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::Route;
 use crate::vector_clock::Context;
@@ -292,10 +291,7 @@ impl Coordinator<'_> {
             return;
         }
         for read in pipeline.reads_in_flight.clone() {
-            if let Some(mut again) = self.take_back(turn, read) {
-                again.barrier.is_hedged = true;
-                self.requeue(again, read);
-            }
+            self.take_back(turn, read, true);
         }
     }
 
@@ -306,26 +302,23 @@ impl Coordinator<'_> {
             return;
         }
         for read in pipeline.reads_in_flight.clone() {
-            if read > first
-                && let Some(again) = self.take_back(turn, read)
-            {
-                self.requeue(again, read);
+            if read > first {
+                self.take_back(turn, read, false);
             }
         }
     }
 
-    /// Gives up a forwarded read, whose answer is then ignored.
-    fn take_back(&mut self, turn: &TurnState<'_>, read: Ticket) -> Option<Unstarted> {
-        let PendingRequest {
-            origin, deadline_ms, awaited: Awaited::Forwarded { kept: Kept::Read(request), .. }, ..
-        } = self.state.pending_requests.get(&read)?
-        else {
-            return None;
-        };
-        let caller = Caller::Answer(*origin);
-        let request = Box::new(with_time_left(turn, Request::clone(request), *deadline_ms));
+    /// Returns a forwarded read to its pipeline. Its answer is then ignored.
+    fn take_back(&mut self, turn: &TurnState<'_>, read: Ticket, is_hedged: bool) {
+        let Some(pending) = self.state.pending_requests.get(&read) else { return };
+        let Awaited::Forwarded { kept: Kept::Read(request), .. } = &pending.awaited else { return };
+        let caller = Caller::Answer(pending.origin);
+        let first_ticket = pending.retry_of.unwrap_or(read);
+        let request = Box::new(with_time_left(turn, Request::clone(request), pending.deadline_ms));
         self.state.pending_requests.remove(&read);
-        Some(self.unstarted(turn, caller, request))
+        let mut again = self.unstarted(turn, caller, request);
+        again.barrier.is_hedged = is_hedged;
+        self.requeue(again, first_ticket);
     }
 }
 

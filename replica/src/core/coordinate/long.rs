@@ -5,14 +5,14 @@ use std::sync::Arc;
 use crate::core::coordinate::read::ReadQuorum;
 use crate::core::coordinate::{Caller, Coordinator, Origin, Task};
 use crate::core::local::turn_state::TurnState;
-use crate::message::Ticket;
+use crate::id::Ticket;
 use crate::operation::{Exposure, Failure, Operation, Request};
 use crate::partition::{WriteEnv, WriteOp};
 
 impl Coordinator<'_> {
     /// Starts a write that has spent its budget again as a job.
     pub(super) fn write_as_job(&mut self, turn: &TurnState<'_>, task: Task, request: Request) {
-        let env = WriteEnv { term: self.state.terms.label(task), ..self.local.env(turn.now) };
+        let env = WriteEnv { term: self.state.terms.label(task), author: request.author, ..self.local.env(turn.now) };
         let procedures = Arc::clone(&self.local.procedures);
         let started_ms = turn.now.mono_ms;
         let others = self.write_recipients(task).len();

@@ -1,8 +1,8 @@
 //! The sender of a request, and the way in which its answer reaches it.
 
 use crate::core::{Action, RequestId};
-use crate::id::{NodeId, PartitionId};
-use crate::message::{Message, Ticket};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::Message;
 use crate::operation::{Answer, Failure};
 
 /// The sender of a request.

@@ -6,11 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::coordinate::{Awaited, Coordinator, PendingRequest};
+use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Refusal};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::operation::{Answer, Failure};
 use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumState, Route};
 
@@ -85,7 +84,7 @@ impl Coordinator<'_> {
         let Some(view) = &self.local.view else { return QuorumState::Impossible };
         match &pending.awaited {
             Awaited::Forwarded { to, grace_until_ms: None, .. } if !view.alive.contains(to) => QuorumState::Impossible,
-            Awaited::Forwarded { .. } | Awaited::Explain { .. } => QuorumState::Waiting,
+            Awaited::Forwarded { .. } | Awaited::Explain { .. } | Awaited::Decision { .. } => QuorumState::Waiting,
             _ if self.is_reached_without_impaired(view, pending) => QuorumState::Reached,
             Awaited::Write(_) | Awaited::Read(_) => match Self::healthy_verdict(view, pending) {
                 Some(verdict) => verdict,
@@ -205,7 +204,9 @@ impl Coordinator<'_> {
 
     /// Ends a request with the answers received so far.
     pub(super) fn finish_without_quorum(&mut self, turn: &mut TurnState<'_>, pending: PendingRequest) {
-        let PendingRequest { origin, partition, required_quorum: need, receipt, bootstrap_acks, awaited, .. } = pending;
+        let PendingRequest {
+            origin, partition, required_quorum: need, receipt, bootstrap_acks, awaited, refusal, ..
+        } = pending;
         let failure = match awaited {
             Awaited::Explain { nodes, mut reports, .. } => {
                 let reports = nodes.into_iter().map(|(node, part)| (node, part, reports.remove(&node))).collect();
@@ -217,7 +218,7 @@ impl Coordinator<'_> {
                     needed: 1,
                     answered: Vec::new(),
                     silent: vec![to],
-                    may_take_effect: !kept.is_read(),
+                    may_take_effect: !kept.is_read() && refusal != Some(Refusal::Void),
                 }
             }
             Awaited::Write(written) => {
@@ -229,6 +230,9 @@ impl Coordinator<'_> {
                     silent.retain(|node| bootstrap_acks.iter().all(|(held, _)| held != node));
                 }
                 failure
+            }
+            Awaited::Decision { may_take_effect } => {
+                self.no_quorum(partition, need, vec![self.local.me.node], may_take_effect)
             }
             Awaited::Read(_) => self.no_quorum(partition, need, receipt.all().into_vec(), false),
         };

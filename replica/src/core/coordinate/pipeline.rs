@@ -2,7 +2,7 @@
 //!
 //! A *pipeline* has the requests of one connection, or of one forwarding node, on one route. They start in their order. If the
 //! first has to wait, for a read quorum, a term, an atomic apply or an old route, the others wait behind it. A pipeline exists only
-//! while a request waits in it, or a read of it is in flight.
+//! while a request waits in it, or a read or a decision of it is in flight.
 //!
 //! A forwarded read can be sent again if its node fails, but only if no later write has been sent. So a write waits for the reads
 //! in flight. It then leaves with everything behind it, which keeps the number of round trips independent of the pipeline's
@@ -18,8 +18,7 @@ use crate::core::coordinate::read::Barrier;
 use crate::core::coordinate::{Caller, Coordinator, CoordinatorState, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::digest::hash_of;
-use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
-use crate::message::Ticket;
+use crate::id::{Dot, NodeId, PARTITIONS, PartitionId, Ticket};
 use crate::operation::{Operation, Request, Write};
 use crate::partition::calls::procedure::Procedures;
 use crate::quorum::Locality;
@@ -49,8 +48,8 @@ pub(super) struct Unstarted {
     pub(super) arrived_ms: u64,
     pub(super) deadline_ms: u64,
     pub(super) barrier: Barrier,
-    /// The ticket of its previous attempt.
-    retry_of: Option<Ticket>,
+    /// The ticket of its first attempt.
+    pub(super) retry_of: Option<Ticket>,
     /// The [round](Pipelines::round) in which it last asked other nodes for a term or for its session's events.
     asked_in_round: Option<u64>,
     /// The memory that its result is expected to take.
@@ -82,6 +81,8 @@ pub(super) struct Pipeline {
     /// The reads that were forwarded or are being merged, from the oldest that has not ended.
     pub(super) reads_in_flight: VecDeque<Ticket>,
     later_writes: Vec<LaterWrite>,
+    /// The decisions and named writes that have started, from the oldest that has not ended, each with the node that has it.
+    proposed_in_flight: VecDeque<(Ticket, NodeId)>,
     /// The node that has those reads, or whose clock a read of this node's copy awaits.
     pub(super) destination: Option<NodeId>,
     /// The ticket of the last request that was forwarded.
@@ -92,7 +93,7 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     fn is_idle(&self) -> bool {
-        self.unstarted.is_empty() && self.reads_in_flight.is_empty()
+        self.unstarted.is_empty() && self.reads_in_flight.is_empty() && self.proposed_in_flight.is_empty()
     }
 
     /// Returns whether a write was forwarded behind a read in flight.
@@ -257,6 +258,7 @@ impl Pipelines {
             unstarted,
             reads_in_flight: VecDeque::new(),
             later_writes: Vec::new(),
+            proposed_in_flight: VecDeque::new(),
             destination: None,
             last_forwarded: Ticket::NOBODY,
             released: 0,
@@ -337,7 +339,7 @@ impl Coordinator<'_> {
         self.state.pipelines.put_back(partition, all);
     }
 
-    /// Returns a request to its pipeline, ahead of all that came after its attempt with this ticket.
+    /// Returns a request to its pipeline, ahead of all that came after its first attempt, which had this ticket.
     pub(super) fn requeue(&mut self, mut again: Unstarted, ticket: Ticket) {
         let partition = again.request.partition;
         let index = self.state.pipelines.open(again.caller.origin(), &again.request);

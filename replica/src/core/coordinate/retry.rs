@@ -1,27 +1,33 @@
 //! Retries requests that were forwarded to a node that failed before it answered.
 //!
 //! A read goes to the next owner, unless it could see a later write of its connection there. A write may already have been
-//! executed, so it is retried only if it is idempotent and the [`RetryPolicy`] allows it. Its first attempt is
-//! [cancelled](attempts) either way.
+//! executed, so it is retried only if the [`RetryPolicy`] allows it, and in one of two ways:
+//!
+//! - An idempotent write gets the [outcome](outcomes) of its first attempt if that has arrived. Otherwise it runs again, and the first
+//!   attempt is [cancelled](attempts).
+//! - Any other write needs a [name](names).
 
 mod attempts;
+mod names;
+mod outcomes;
 mod sent;
 
 use std::sync::Arc;
 
-use crate::core::RetryPolicy;
-use crate::core::coordinate::route::with_time_left;
+use crate::core::coordinate::route::{slack_ms, with_time_left};
 use crate::core::coordinate::write::LARGE_DELTA_BYTES;
-use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest};
+use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest, Refusal};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{Dot, NodeId};
+use crate::core::{RetryPolicy, TICK_MS};
+use crate::id::{Dot, NodeId, Ticket};
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::message::handover::Attempt;
 use crate::operation::{Operation, Request, Write};
 use crate::quorum::Locality;
 
 pub(super) use attempts::Attempts;
+pub(super) use names::Names;
+pub(super) use outcomes::Outcomes;
 pub(super) use sent::SentWrites;
 
 impl Coordinator<'_> {
@@ -34,10 +40,12 @@ impl Coordinator<'_> {
         let policy = match self.local.settings.repeats_writes {
             // A cancelled attempt does no harm, whatever has become of its node.
             RetryPolicy::IfEnded if self.state.handovers.is_enabled => RetryPolicy::IfGone,
+            RetryPolicy::Once => RetryPolicy::IfGone,
             policy => policy,
         };
         let can_retry = match (policy, write) {
             (RetryPolicy::Never, _) => false,
+            _ if request.name.is_some() => return RetryPolicy::IfGone,
             (_, Write::Call(call)) if self.local.procedures.is_harmless_twice(&call.0) => return RetryPolicy::IfGone,
             _ if self.local.procedures.forbids_retry(request) => false,
             // A large delta may reach that node's disk before it is sent.
@@ -107,7 +115,7 @@ impl Coordinator<'_> {
             request.timeout_ms = request.timeout_ms.max(u32::try_from(self.retry_timeout_ms()).ok());
         }
         let again = self.unstarted(turn, Caller::Answer(origin), Box::new(request));
-        self.requeue(again, ticket);
+        self.requeue(again, pending.retry_of.unwrap_or(ticket));
     }
 
     /// Returns a forwarded request if it may be sent again, and adds this attempt to its history.
@@ -128,9 +136,22 @@ impl Coordinator<'_> {
             }
             return kept.take_retryable();
         }
-        let request = kept.take_retryable()?;
+        let mut request = kept.take_retryable()?;
         if self.is_write_overtaken(pending.partition, ticket) {
             return None;
+        }
+        if let Some(name) = &mut request.name {
+            // The coordinator may yet execute a later write, which this one would then follow.
+            if pending.refusal.is_some() && self.state.awaits_later_write(pending.origin, pending.partition, ticket) {
+                return None;
+            }
+            if pending.refusal != Some(Refusal::Void) {
+                self.retry_named(pending.origin, name, *to);
+            } else if !self.is_decision(&request) {
+                // It needs no majority.
+                self.drop_name(pending.origin, &mut request);
+            }
+            return Some(request);
         }
         if self.has_reads(&request) && !self.state.attempts.is_retry(pending.origin) {
             let first = self.first_event_of(pending.partition, ticket)?;
@@ -139,6 +160,26 @@ impl Coordinator<'_> {
         let attempt = Attempt { sender: self.local.me.node, ticket, receiver: *to };
         self.abandon(turn, pending.origin, pending.partition, attempt);
         Some(request)
+    }
+
+    /// Has a named write that its coordinator has failed retried at a later tick. Returns whether it will be.
+    pub(super) fn retry_later(&mut self, turn: &TurnState<'_>, ticket: Ticket, may_take_effect: bool) -> bool {
+        let (Some(pending), Some(view)) = (self.state.pending_requests.get(&ticket), &self.local.view) else {
+            return false;
+        };
+        let Awaited::Forwarded { kept: Kept::RetryableWrite(request), .. } = &pending.awaited else { return false };
+        let until_ms = turn.now.mono_ms + TICK_MS;
+        let has_time = until_ms + TICK_MS + slack_ms(self.timeout_ms(request)) < pending.deadline_ms;
+        let is_hopeless = self.is_decision(request) && self.lacks_majority(view, pending.route(), turn.now.mono_ms);
+        if request.name.is_none() || !has_time || is_hopeless {
+            return false;
+        }
+        let pending = self.state.pending_requests.get_mut(&ticket).expect("it was found");
+        pending.refusal = Some(if may_take_effect { Refusal::MayTakeEffect } else { Refusal::Void });
+        if let Awaited::Forwarded { grace_until_ms, .. } = &mut pending.awaited {
+            *grace_until_ms = Some(until_ms);
+        }
+        true
     }
 
     fn give_up(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, mut pending: PendingRequest) {
@@ -155,6 +196,7 @@ impl Coordinator<'_> {
     pub(super) fn cancel_and_fail(&mut self, turn: &mut TurnState<'_>, ticket: Ticket, pending: PendingRequest) {
         if let Some(to) = pending.awaited.forwarded_write_to()
             && self.state.handovers.is_enabled
+            && !pending.is_proposed
         {
             self.request_cancellation(
                 turn,

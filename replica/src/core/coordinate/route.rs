@@ -11,10 +11,10 @@ use crate::core::coordinate::pipeline::Unstarted;
 use crate::core::coordinate::{Caller, Coordinator, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Event, TICK_MS};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
 use crate::layout::detours::Detour;
-use crate::message::{Message, Ticket};
+use crate::message::Message;
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, Route};
 use crate::vector_clock::Context;
@@ -55,6 +55,12 @@ impl Coordinator<'_> {
     ) {
         let origin = caller.origin();
         let partition = request.partition;
+        if let Origin::Client(id) = origin
+            && self.local.view.as_ref().is_some_and(|view| view.has_zones())
+            && self.has_two_localities(id, &request)
+        {
+            return self.take_in_turn(turn, id, request);
+        }
         if self.local.key_guard.0.is_some()
             && request.uses_its_key()
             && let Err(why) = self.local.key_guard.check(&request.key, partition)

@@ -18,7 +18,7 @@ use crate::core::coordinate::{Awaited, Coordinator, Origin, PendingRequest, Task
 use crate::core::local::durability::WaitFor;
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::deltas::{Ack, estimated_bytes};
-use crate::id::{Dot, PartitionId};
+use crate::id::{Author, Dot, PartitionId};
 use crate::message::{Change, Delivery, IncarnationLimit, Message};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{WriteEnv, WriteOp};
@@ -65,6 +65,7 @@ impl Coordinator<'_> {
         task: Task,
         key: &[u8],
         write: &Write,
+        author: Author,
     ) -> Result<(), Failure> {
         let partition = task.partition;
         self.check_write_allowed(turn, task, write)?;
@@ -80,6 +81,7 @@ impl Coordinator<'_> {
         let env = WriteEnv {
             is_blind: !self.local.is_readable_owner(task.partition),
             term: self.state.terms.label(task),
+            author,
             ..self.local.env(turn.now)
         };
         let procedures = Arc::clone(&self.local.procedures);
@@ -174,6 +176,9 @@ impl Coordinator<'_> {
             return Err(self.no_quorum(partition, need, Vec::new(), false));
         }
         written.seen = self.session_clock(partition, task.has_session);
+        if self.shares_outcome(origin) {
+            self.share_outcome(turn, task, &written, changes.len() as u64);
+        }
         let requested = if need.on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
         let level = self.local.granted_ack_level(requested);
         let own_ack = OwnAck { level, until: self.local.ack_condition(level, self.local.last_batch_of(partition)) };
@@ -304,7 +309,7 @@ impl Coordinator<'_> {
 
     /// Asks for a new incarnation, once, well before this one runs out of dots in the partition.
     #[inline]
-    fn check_dot_counter(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+    pub(super) fn check_dot_counter(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let Some(copy) = self.local.partitions.get(partition) else { return };
         if copy.minted() > MAX_RUN_EVENTS / 2 && !self.local.needs_incarnation {
             self.local.needs_incarnation = true;

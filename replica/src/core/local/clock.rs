@@ -7,6 +7,7 @@ use causal::{FarFuture, Hlc, HybridClock};
 use crate::core::local::Local;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Now};
+use crate::history::Intent;
 use crate::id::NodeId;
 use crate::layout::View;
 use crate::partition::WriteEnv;
@@ -73,6 +74,8 @@ impl Local {
             allows_per_value_ttls: self.settings.labels_ttls,
             expiry_sweep: None,
             term: None,
+            intent: Intent::Write,
+            author: None,
         }
     }
 

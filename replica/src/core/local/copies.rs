@@ -55,9 +55,16 @@ impl Local {
 
     /// Returns whether this node can write events that no request has asked for.
     pub(in crate::core) fn can_write_unasked(&self, partition: PartitionId) -> bool {
-        if self.needs_incarnation || self.jobs.is_busy(partition) {
-            return false;
-        }
-        self.is_replica(partition) && self.can_be_read_now(partition)
+        self.can_mint(partition) && self.is_replica(partition) && self.can_be_read_now(partition)
+    }
+
+    /// Returns whether this node's next dots in a partition are free.
+    pub(in crate::core) fn can_mint(&self, partition: PartitionId) -> bool {
+        !self.needs_incarnation && !self.jobs.is_busy(partition) && !self.has_reserved_dots(partition)
+    }
+
+    #[inline]
+    pub(in crate::core) fn has_reserved_dots(&self, partition: PartitionId) -> bool {
+        self.partitions.get(partition).is_some_and(Partition::has_reserved_dots)
     }
 }

@@ -7,11 +7,11 @@
 use crate::core::local::Local;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Durability, Reservation, TICK_MS};
-use crate::id::{NodeId, PartitionId};
-use crate::message::Ticket;
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::term::Vote;
 use crate::operation::OwnerReport;
-use crate::pack::bundle::Reply;
-use crate::quorum::AckLevel;
+use crate::partition::Partition;
+use crate::quorum::{AckLevel, Route};
 use crate::store::BatchSeq;
 
 /// After this time without a flush, further messages that would wait for one are dropped, so that they do not fill the memory.
@@ -25,8 +25,10 @@ pub(in crate::core) enum Deferred {
     Action(Action, #[expect(dead_code, reason = "it reserves memory until dropped")] Option<Reservation>),
     /// This node's own acknowledgement of a write that it has applied, or holds.
     OwnWrite { ticket: Ticket, level: AckLevel, is_applied: bool },
+    /// This node's vote for its own proposal.
+    OwnVote(Route, Vote),
     /// A reply that goes into a bundle.
-    Reply { to: NodeId, partition: PartitionId, ticket: Ticket, reply: Reply },
+    Reply { to: NodeId, partition: PartitionId, ticket: Ticket, level: AckLevel },
     /// This node's own report for an explain request.
     OwnReport(Ticket, Box<OwnerReport>),
 }
@@ -51,6 +53,7 @@ impl Local {
 
     pub(in crate::core) fn count_tick(&mut self) {
         self.tick_count += 1;
+        self.delayable = None;
         self.ticks_without_flush += u64::from(!self.awaiting_flush.is_empty());
     }
 
@@ -62,6 +65,23 @@ impl Local {
     #[inline]
     pub(in crate::core) fn flushed_batch(&self) -> BatchSeq {
         self.flushed_batch
+    }
+
+    /// See [`Core::last_urgent_batch`](crate::Core::last_urgent_batch).
+    #[inline]
+    pub(in crate::core) fn last_urgent_batch(&self) -> BatchSeq {
+        match self.delayable {
+            Some((last, urgent)) if last == self.last_batch => {
+                urgent.max(self.awaiting_flush.last_key_value().map_or(urgent, |(awaited, _)| *awaited))
+            }
+            _ => self.last_batch,
+        }
+    }
+
+    /// As [`Local::last_batch_of`], with the committed proposals.
+    pub(in crate::core) fn last_change_of(&self, partition: PartitionId) -> BatchSeq {
+        let last_of = |copy: &Partition| copy.last_batch.max(copy.proposed.commit_batch);
+        self.partitions.get(partition).map(last_of).unwrap_or_default()
     }
 
     /// Numbers a batch without changes, whose flush stands for those of other cores.
@@ -76,7 +96,7 @@ impl Local {
         self.last_batch
     }
 
-    /// The last batch that changed the partition.
+    /// The last batch that changed the partition, other than by a committed proposal.
     pub(in crate::core) fn last_batch_of(&self, partition: PartitionId) -> BatchSeq {
         match self.partitions.get(partition) {
             Some(copy) => copy.last_batch,
@@ -104,12 +124,12 @@ impl Local {
         partition: PartitionId,
         action: Action,
     ) {
-        self.emit_after(turn, WaitFor::OnDisk(self.last_batch_of(partition)), action);
+        self.emit_after(turn, WaitFor::OnDisk(self.last_change_of(partition)), action);
     }
 
     /// Asks the shell to flush at once, if the partition has changes that are not on disk.
     pub(in crate::core) fn request_flush(&mut self, partition: PartitionId) {
-        if self.last_batch_of(partition) > self.flushed_batch {
+        if self.last_change_of(partition) > self.flushed_batch {
             self.wants_flush = true;
         }
     }

@@ -140,6 +140,8 @@ struct RunningJob {
     /// The members, owners and liveness when the work began. If they change, its result is discarded.
     view_at_start: u64,
     last_batch_at_start: BatchSeq,
+    /// Whether the partition has changed since. A change in the turn that began the job has the same batch.
+    is_outdated: bool,
     /// The messages and requests that wait for the partition, with their arrival times.
     queued_events: Vec<(Event, u64)>,
 }
@@ -163,6 +165,13 @@ impl Jobs {
 
     pub(in crate::core) fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
         self.running.keys().copied()
+    }
+
+    #[inline]
+    pub(super) fn note_change(&mut self, partition: PartitionId) {
+        if let Some(running) = self.running.get_mut(&partition) {
+            running.is_outdated = true;
+        }
     }
 
     /// Keeps an event until the partition's job has ended.
@@ -236,6 +245,7 @@ impl Local {
             actor_at_start: self.me,
             view_at_start: self.view_count,
             last_batch_at_start: copy.last_batch,
+            is_outdated: false,
             queued_events: Vec::new(),
         };
         assert!(self.jobs.running.insert(partition, running).is_none(), "a partition has one job at a time");
@@ -247,6 +257,7 @@ impl Local {
         self.jobs.running.get(&partition).is_some_and(|running| {
             running.view_at_start == self.view_count
                 && (running.actor_at_start, running.last_batch_at_start) == (self.me, self.last_batch_of(partition))
+                && !running.is_outdated
                 && !self.needs_incarnation
         })
     }

@@ -22,9 +22,14 @@ impl Local {
         let placement = view.placement_of(partition);
         copy.peers.entry(to).or_default().last_sent_clock = Some((placement, clock.clone()));
         let replicas = view.replicas(partition);
+        // The earlier owners alone may have committed a proposal that this clock lacks. A new owner must not finish without it.
+        let has_earlier_proposal = copy.proposed.has_undecided_before(placement);
+        let reachable = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
+        let can_decide = reachable >= usize::from(replicas.majority_with_lost());
+        let must_wait = has_earlier_proposal && can_decide && replicas.filling.contains(&to);
         let note = ClockNote {
             ask: wants_reply,
-            counts_you: replicas.contains(to),
+            counts_you: replicas.contains(to) && !must_wait,
             retired: copy.minted_if_empty(),
             placement,
             serves: replicas.serving.contains(&self.me.node) && !self.partitions_to_bootstrap.contains(&partition),

@@ -45,6 +45,8 @@ impl Local {
                 let is_edited = copy.commit(&mut txn) || txn.is_edited();
                 if self.output.note_commit(partition, is_edited, txn.commit()) {
                     copy.last_batch = turn.number_batch(&mut self.last_batch);
+                    self.delayable = None;
+                    self.jobs.note_change(partition);
                 }
                 Ok(result)
             }
@@ -56,6 +58,24 @@ impl Local {
         self.storage_usage.adjust(size, copy.size());
         self.expiry_queue.note_new_ttls(std::mem::take(&mut copy.cleanup.new_ttls));
         outcome
+    }
+
+    /// As [`Self::transact`], for changes that a crash cannot lose, because a majority has their proposal on disk. No answer waits for
+    /// their flush, so they can share the next one.
+    pub(in crate::core) fn transact_committed<R>(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        partition: PartitionId,
+        work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, StoreError>,
+    ) -> Result<R, StoreError> {
+        let urgent = self.last_urgent_batch();
+        let before = self.last_batch_of(partition);
+        let result = self.transact(turn, partition, work)?;
+        if let Some(copy) = self.partitions.get_mut(partition) {
+            copy.proposed.commit_batch = std::mem::replace(&mut copy.last_batch, before);
+        }
+        self.delayable = Some((self.last_batch, urgent));
+        Ok(result)
     }
 
     /// Like [`Self::transact`], for background work: a store error becomes an alarm.

@@ -12,7 +12,7 @@ use crate::message::claims::Limit as _;
 use crate::message::{Change, IncarnationLimit, Message};
 use crate::operation::Operation;
 use crate::pack::ActorTable;
-use crate::pack::bundle::{Delta, Item, Items, Kind, Recipient, Reply};
+use crate::pack::bundle::{Delta, Item, Items, Kind, Recipient};
 use crate::partition::Partition;
 use crate::quorum::AckLevel;
 use crate::vector_clock::Context;
@@ -67,9 +67,9 @@ impl Receiver<'_> {
         admits: &mut Admits<'_>,
     ) -> bool {
         let Arrival { from, sender, waited_ms } = arrival;
-        if let Some((reply, tickets)) = item.replies() {
+        if let Some((level, tickets)) = item.replies() {
             for ticket in tickets {
-                self.coordinator().on_reply(turn, from, sender, ticket, reply);
+                self.coordinator().on_reply(turn, from, sender, ticket, level);
             }
             return true;
         }
@@ -81,6 +81,11 @@ impl Receiver<'_> {
         let Some(sender) = sender else { return false };
         match item.kind {
             Kind::Write => self.take_write(turn, from, item, actors, waited_ms, admits),
+            Kind::Executed => {
+                let Ok(executed) = item.executed(actors) else { return false };
+                self.coordinator.keep_outcome(turn.now.mono_ms, item.partition, executed);
+                true
+            }
             Kind::ClockQuery | Kind::CoordinatorQuery => self.take_clock_query(turn, sender, item, admits),
             Kind::SummaryQuery => {
                 let Ok(extent) = item.extent() else { return false };
@@ -92,8 +97,6 @@ impl Receiver<'_> {
                 self.coordinator().on_summary(turn, sender, item.ticket, &report);
                 true
             }
-            // Nodes before 0.5.0 send these.
-            Kind::Read | Kind::Check | Kind::Digest => false,
             _ => match item.delta(actors) {
                 Ok(delta) => self.take_delta(turn, sender, item, delta),
                 Err(_) => false,
@@ -141,6 +144,14 @@ impl Receiver<'_> {
         let is_from_owner =
             self.replication.bundles.owners(partition).is_some_and(|owners| owners.position(sender).is_some());
         if !is_from_owner || !self.local.can_be_read_now(partition) {
+            return false;
+        }
+        let reader = if item.kind == Kind::CoordinatorQuery {
+            self.local.me.node
+        } else {
+            self.replication.bundles.node(sender)
+        };
+        if self.coordinator.hides_decision_from(reader, partition.into()) {
             return false;
         }
         if item.kind == Kind::CoordinatorQuery {
@@ -210,7 +221,7 @@ impl Receiver<'_> {
             }
             Recipient::AcksToSender | Recipient::AcksTo(_) => {
                 let level = self.local.granted_ack_level(AckLevel::Memory);
-                self.replication.reply_when_durable(self.local, turn, acks_to, partition, ticket, Reply::Held(level));
+                self.replication.reply_when_durable(self.local, turn, acks_to, partition, ticket, level);
             }
         }
         self.resume_waiters(turn, partition);

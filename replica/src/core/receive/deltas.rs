@@ -8,15 +8,15 @@ use crate::core::local::turn_state::TurnState;
 use crate::core::receive::Receiver;
 use crate::core::receive::patches::DeferredPatch;
 use crate::core::replicate::deltas::{Ack, estimated_bytes};
-use crate::id::{NodeId, PartitionId};
-use crate::message::{Change, Delivery, Message, Ticket};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::{Change, Delivery, Message};
 use crate::operation::Failure;
 use crate::partition::Merged;
 use crate::quorum::AckLevel;
 use crate::residual::Residual;
 
 impl Receiver<'_> {
-    /// Handles a delta. One from an earlier release has no `dependencies`.
+    /// Handles a delta. A node of 0.6.0 sends one without `dependencies` while only its bulk lane is up.
     pub(in crate::core) fn on_delta(
         &mut self,
         turn: &mut TurnState<'_>,

@@ -3,9 +3,9 @@
 use crate::core::Action;
 use crate::core::local::turn_state::TurnState;
 use crate::core::receive::Receiver;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::{Change, Message, SurveyAnswer, Ticket};
+use crate::message::{Change, Message, SurveyAnswer};
 use crate::partition::Partition;
 use crate::vector_clock::Context;
 

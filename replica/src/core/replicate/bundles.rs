@@ -91,8 +91,6 @@ struct PartitionRoute {
 pub(in crate::core) struct Bundles {
     /// The nodes that read bundles.
     readers: BTreeSet<NodeId>,
-    /// Whether they also read the items that ask for clocks and report them.
-    pub(in crate::core) has_clock_items: bool,
     /// The current members, in the order of their ids. Empty if none reads bundles.
     pub(in crate::core) members: Vec<Member>,
     /// The members for which there are items.

@@ -5,8 +5,8 @@ use crate::core::local::Local;
 use crate::core::local::durability::Deferred;
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::Replication;
-use crate::id::{NodeId, PartitionId};
-use crate::message::{Change, Delivery, Message, Ticket};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::{Change, Delivery, Message};
 use crate::quorum::AckLevel;
 use crate::residual::Residual;
 
@@ -41,16 +41,6 @@ pub(in crate::core) fn estimated_bytes(changes: &[Change]) -> u64 {
 }
 
 impl Replication {
-    /// See [`Core::send_patches`](crate::Core::send_patches).
-    pub(in crate::core) fn send_patches(&mut self, sends_patches: bool) {
-        self.sends_patches = sends_patches;
-    }
-
-    #[inline]
-    pub(in crate::core) fn sends_patches(&self) -> bool {
-        self.sends_patches
-    }
-
     /// Sends new events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
     pub(in crate::core) fn send_unacknowledged(
         &mut self,

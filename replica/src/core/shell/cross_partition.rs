@@ -15,7 +15,7 @@ use crate::core::local::checkpoint::take_edits;
 use crate::core::local::durability::WaitFor;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Core, Declined, Executed, Now, RequestId};
-use crate::id::PartitionId;
+use crate::id::{Author, PartitionId};
 use crate::operation::{Answer, ByteString, Failure, Written};
 use crate::partition::calls::procedure::Procedures;
 use crate::partition::{CallSpan, Keys, Locate, Partitions, PendingWrite, SpanOutcome, WriteEnv};
@@ -36,6 +36,8 @@ pub struct CrossCall {
     pub quorum: Quorum,
     /// Finds the partitions of its keys.
     pub locate: Arc<Locate>,
+    /// See [`Request::author`](crate::Request::author).
+    pub author: Author,
 }
 
 /// The outcome of [`Core::call_across`]. Unless it is `Done`, nothing was changed.
@@ -262,7 +264,7 @@ impl Core {
         if call.quorum.need(1).max_count() > 1 {
             return failed(Failure::TooManyOwners { owners: 1 });
         }
-        if cores.iter().any(|core| core.local.needs_incarnation) {
+        if cores.iter().any(|core| core.local.needs_incarnation || core.coordinator.has_proposals()) {
             return failed(Failure::NotAnOwner);
         }
         if call.quorum.need(1).on_disk > 0 && cores[0].local.granted_ack_level(AckLevel::Disk) != AckLevel::Disk {
@@ -273,7 +275,7 @@ impl Core {
         if call.partitions.iter().any(|partition| busy.contains(partition)) {
             return Crossed::Busy;
         }
-        let env = Self::shared_env(cores, now);
+        let env = WriteEnv { author: call.author, ..Self::shared_env(cores, now) };
         let procedures = Arc::clone(&cores[0].local.procedures);
         let budget = match cores[0].local.settings.job_records {
             Some(records) if may_be_job && procedures.may_become_job(&call.call) => Some(records),

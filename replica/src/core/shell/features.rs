@@ -1,17 +1,19 @@
 //! Turns on the optional mechanisms of a core. The server and every test driver call the same two functions, so the tests run
 //! what users run.
 
-use crate::capabilities::Capabilities;
+use std::sync::Arc;
+
 use crate::core::{Action, Core, Event, Now, Settings};
 use crate::error::StoreError;
+use crate::history::{HiddenValues, HistoryRules};
 use crate::id::{NodeId, PartitionId};
 use crate::key_hash::KeyGuard;
 use crate::model::feed;
-use crate::partition::Watcher;
+use crate::partition::{Findings, Watcher};
 use crate::store::Store;
 
 impl Core {
-    /// Turns on the mechanisms that the server runs and the simulator tests. Every node must be of release 0.6.0 or later.
+    /// Turns on the mechanisms that the server runs and the simulator tests.
     ///
     /// - *Handovers*: a coordinator that stops, or is silent, hands its partitions to the next owners, and requests are retried there.
     /// - *Read barriers*: any owner answers a read from its own copy, once its clock covers the coordinator's.
@@ -19,9 +21,7 @@ impl Core {
     /// The driver gives all events to [`Core::handle`], and calls [`Cluster::ping`](crate::Cluster::ping).
     #[must_use]
     pub fn with_handovers(mut self) -> Self {
-        self.use_capabilities(Capabilities::OF_DRIVERS);
-        // Only the server delivers what a move of keys between partitions needs.
-        self.upkeep().set_moves_keys(false);
+        self.set_handovers(true);
         self.sends_own_bundles = true;
         self
     }
@@ -61,7 +61,7 @@ impl Core {
         self.send_bundles(out);
     }
 
-    /// Makes the core keep a [log](Core::use_wal) with [splices](Core::log_splices), and use all capabilities of this release.
+    /// Makes the core keep a [log](Core::use_wal) with [splices](Core::log_splices), and use the [server's protocol](Core::use_server_protocol).
     ///
     /// # Errors
     /// As [`Core::use_wal`].
@@ -69,33 +69,27 @@ impl Core {
     pub fn use_server_features(&mut self, store: &dyn Store) -> Result<(), StoreError> {
         self.local.use_wal(store)?;
         self.local.log_splices();
-        self.use_capabilities(Capabilities::OURS);
+        self.use_server_protocol();
         Ok(())
     }
 
-    /// Has no effect. Reads compare clocks, and need no digests.
-    pub fn send_digests(&mut self, _sends_digests: bool) {}
-
-    /// Uses exactly the mechanisms that all nodes can take part in, given the capabilities that they have in common.
+    /// Turns on handovers, confirmed reads and moves of keys. The shell must deliver and remove each [`Retraction`](crate::Retraction).
     #[doc(hidden)]
-    pub fn use_capabilities(&mut self, common: Capabilities) {
-        self.replication.send_patches(common.has(Capabilities::PATCHES));
-        self.replication.bundles.has_clock_items = common.has(Capabilities::READ_BARRIERS);
-        self.coordinator.enable_mechanisms(common);
-        self.upkeep.set_folds_counters(common.has(Capabilities::FOLDS));
-        self.upkeep().set_moves_keys(common.has(Capabilities::LIVE_MOVES));
+    pub fn use_server_protocol(&mut self) {
+        self.set_handovers(true);
+        self.coordinator.confirm_reads();
+        self.upkeep().set_moves_keys(true);
+    }
+
+    /// Without handovers an owner executes a write without asking the others first, so a test can choose the author.
+    #[doc(hidden)]
+    pub fn set_handovers(&mut self, is_enabled: bool) {
+        self.coordinator.set_handovers(is_enabled);
     }
 
     /// Tells the core that the application keeps all keys in this partition, or with `None` that it does not.
     pub fn set_only_partition(&mut self, partition: Option<PartitionId>) {
         self.ownership.set_only_partition(partition);
-    }
-
-    /// Sets whether a majority of the nodes can move keys between partitions. The shell must then deliver and remove each
-    /// [`Retraction`](crate::Retraction).
-    #[doc(hidden)]
-    pub fn set_moves_keys(&mut self, moves_keys: bool) {
-        self.upkeep().set_moves_keys(moves_keys);
     }
 
     /// Names the nodes that may have TTLs in other partitions than their keys. Expired keys wait for them as for a silent owner.
@@ -138,16 +132,35 @@ impl Core {
         self.local.partitions.iter_mut().for_each(|partition| partition.set_feeds(&hidden_keys));
     }
 
+    /// Makes writes keep what they displace in the history of their partition, which [`Keys::history`](crate::Keys::history) reads.
+    #[doc(hidden)]
+    pub fn set_history(&mut self, rules: &Arc<HistoryRules>, hidden: HiddenValues) {
+        self.local.partitions.iter_mut().for_each(|partition| partition.set_history(rules, hidden));
+    }
+
+    /// Iterates over the partitions that may have history, each with the bytes by which that has grown since the start.
+    #[doc(hidden)]
+    pub fn history_growth(&self) -> impl Iterator<Item = (PartitionId, i64)> {
+        self.local.partitions.iter().filter_map(|copy| Some((copy.id, copy.history_growth()?)))
+    }
+
+    /// Takes what the merges since the last call have found.
+    #[doc(hidden)]
+    pub fn take_findings(&mut self) -> Vec<Findings> {
+        let partitions = &mut self.local.partitions;
+        let found: Vec<PartitionId> =
+            partitions.iter().filter(|copy| copy.has_findings()).map(|copy| copy.id).collect();
+        found
+            .into_iter()
+            .filter_map(|id| partitions.get_mut_unwatched(id)?.take_findings())
+            .map(|findings| *findings)
+            .collect()
+    }
+
     /// Forwards all further reads and writes to the next owner. A node that is about to stop calls this before it tells the others,
     /// so that it executes nothing beside its successor.
     pub fn stop_coordinating(&mut self) {
         self.coordinator.stop_coordinating();
-    }
-
-    /// Sets whether every node has [`Capabilities::PATCHES`](crate::Capabilities::PATCHES), so that a write sends only what it changes
-    /// in a large string.
-    pub fn send_patches(&mut self, sends_patches: bool) {
-        self.replication.send_patches(sends_patches);
     }
 
     /// Returns the partitions that have loaded or stored retractions since the last call.

@@ -111,6 +111,14 @@ impl Core {
         self.local.take_flush_request()
     }
 
+    /// Returns the last batch that the shell must store now. Nothing waits for later ones, so they may share the flush of the next.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn last_urgent_batch(&self) -> BatchSeq {
+        self.local.last_urgent_batch()
+    }
+
     /// Makes the [log](Core::use_wal) record only the changed parts of large records. The shell must then pass it through one
     /// [`Replay`](crate::Replay), from no later than the beginning of the last checkpoint that it has stored.
     ///

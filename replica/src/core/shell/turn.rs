@@ -67,7 +67,7 @@ impl Core {
 
     #[inline]
     pub(super) fn end_turn(&mut self, turn: &mut TurnState<'_>) {
-        self.coordinator.end_attempts(&mut turn.out[turn.first_action_index..]);
+        self.coordinator.end_attempts(&mut turn.out[turn.first_action_index..], turn.now.mono_ms);
         self.local.end_batch(turn);
     }
 
@@ -95,8 +95,7 @@ impl<'t> Turn<'t> {
         self.core.on_event(&mut self.state, event);
     }
 
-    /// Makes the core send [bundles](crate::Bundle) to these nodes, which must have
-    /// [`Capabilities::BUNDLES`](crate::Capabilities::BUNDLES). Requests take a faster path in partitions whose other
+    /// Makes the core send [bundles](crate::Bundle) to these nodes. Requests take a faster path in partitions whose other
     /// reachable owners are all among them. The shell must then call [`Core::send_bundles`].
     pub fn use_bundles(&mut self, readers: &BTreeSet<NodeId>) {
         self.core.coordinator().set_bundle_readers(&mut self.state, readers);
@@ -134,8 +133,7 @@ impl<'t> Turn<'t> {
 
     /// Gives the requests that may wait for `node` more time, because it was busy for `busy_ms`. It may be this node.
     ///
-    /// Requests for which `has_own_timeout` returns `true` keep their deadlines. So do all, unless every node has
-    /// [`Capabilities::BUSY_NOTICES`](crate::Capabilities::BUSY_NOTICES).
+    /// Requests for which `has_own_timeout` returns `true` keep their deadlines.
     pub fn allow_busy_time(&mut self, node: NodeId, busy_ms: u64, has_own_timeout: &dyn Fn(RequestId) -> bool) {
         let Self { core, state } = self;
         core.coordinator().extend_for_busy_node(state, node, busy_ms, has_own_timeout);

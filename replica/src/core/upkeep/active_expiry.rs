@@ -48,9 +48,22 @@ impl Upkeep<'_> {
         for _ in 0..=extra_sweeps.min(MAX_EXTRA_SWEEPS) {
             let Some(partition) = self.local.expiry_queue.take_next() else { break };
             // No separate edits: the event may just have rewritten one of these keys.
-            if !self.local.jobs.is_busy(partition) {
+            if self.local.has_reserved_dots(partition) {
+                self.state.postponed.insert(partition);
+            } else if !self.local.jobs.is_busy(partition) {
                 self.expire_keys(turn, &view, partition);
             }
+        }
+    }
+
+    /// Does the work that has waited for a proposal, before the next one begins.
+    pub(in crate::core) fn resume_postponed(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        if self.local.can_mint(partition)
+            && self.state.postponed.remove(&partition)
+            && let Some(view) = self.local.view.clone()
+        {
+            self.shrink_counters(turn, partition);
+            self.expire_keys(turn, &view, partition);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::core::TICKS_PER_ROUND;
 use crate::core::local::turn_state::TurnState;
-use crate::core::upkeep::{Upkeep, UpkeepState};
+use crate::core::upkeep::Upkeep;
 use crate::id::{Incarnation, PartitionId};
 use crate::layout::View;
 use crate::partition::{Changed, Partition, Watcher};
@@ -13,13 +13,6 @@ const LOGS_PER_TICK: usize = 8;
 const MAX_LOG_BUFFER_BYTES: usize = 32 * 1024 * 1024;
 const LOG_BUFFER_DIVISOR: usize = 8;
 
-impl UpkeepState {
-    /// Sets whether all nodes have [`Capabilities::FOLDS`](crate::Capabilities::FOLDS).
-    pub(in crate::core) fn set_folds_counters(&mut self, folds_counters: bool) {
-        self.folds_counters = folds_counters;
-    }
-}
-
 impl Upkeep<'_> {
     /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
     pub(in crate::core) fn collect_garbage(&mut self, turn: &mut TurnState<'_>, view: &View, partition: PartitionId) {
@@ -29,7 +22,6 @@ impl Upkeep<'_> {
             after_ms => Some(Incarnation::latest_at(turn.now.wall_ms.saturating_sub(after_ms))),
         };
         copy.cleanup.counters.old_before_ms = turn.now.wall_ms.saturating_sub(self.local.settings.over_after_ms);
-        copy.cleanup.counters.may_fold = self.state.folds_counters;
         copy.cleanup.counters.has_absent_member =
             copy.cluster.roster.incarnations.keys().any(|node| !view.alive.contains(node));
         if view.coordinator(partition) == Some(self.local.me.node) && copy.may_expire(turn.now.wall_ms) {
@@ -44,12 +36,16 @@ impl Upkeep<'_> {
         if self.local.partitions.get(partition).is_some_and(Partition::is_measuring_log) {
             self.local.transact_or_warn(turn, partition, |copy, txn| copy.measure_log(txn));
         }
-        if self.local.partitions.get(partition).is_some_and(|copy| copy.cleanup.counters.has_work()) {
-            self.shrink_counters(turn, partition);
-        }
+        self.shrink_counters(turn, partition);
     }
 
-    fn shrink_counters(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+    pub(super) fn shrink_counters(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
+        if !self.local.partitions.get(partition).is_some_and(|copy| copy.cleanup.counters.has_work()) {
+            return;
+        }
+        if self.local.has_reserved_dots(partition) {
+            self.state.postponed.insert(partition);
+        }
         if !self.local.can_write_unasked(partition) {
             return;
         }

@@ -17,7 +17,7 @@ impl Upkeep<'_> {
         partition: PartitionId,
         key: &[u8],
     ) -> Option<Evicted> {
-        if self.local.needs_incarnation || self.local.jobs.is_busy(partition) || !self.local.is_replica(partition) {
+        if !self.local.can_mint(partition) || !self.local.is_replica(partition) {
             return None;
         }
         // A copy that is not whole may have a key's data without the removal of its TTL.

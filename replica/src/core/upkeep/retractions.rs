@@ -20,7 +20,6 @@ impl UpkeepState {
 }
 
 impl Upkeep<'_> {
-    /// See [`Core::set_moves_keys`](crate::Core::set_moves_keys).
     pub(in crate::core) fn set_moves_keys(&mut self, moves_keys: bool) {
         if std::mem::replace(&mut self.state.moves_keys, moves_keys) != moves_keys {
             self.update_recording();
@@ -42,7 +41,7 @@ impl Upkeep<'_> {
     /// Stores the removals from before the node noticed that it was cut off.
     pub(in crate::core) fn store_retractions(&mut self, turn: &mut TurnState<'_>, partition: PartitionId) {
         let is_due = self.local.partitions.get(partition).is_some_and(|copy| copy.has_unstored_retractions());
-        if !is_due || self.local.needs_incarnation || self.local.jobs.is_busy(partition) {
+        if !is_due || !self.local.can_mint(partition) {
             return;
         }
         let env = self.local.env(turn.now);

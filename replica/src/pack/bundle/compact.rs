@@ -38,7 +38,7 @@ impl Bundle {
         }
         let shorten = |actor: &Actor| (Some(actor.node).filter(|node| *node != sender), actor.incarnation);
         let head = Head { timeout_ms: self.timeout_ms, actors: self.actors.iter().map(shorten).collect() };
-        out = postcard::to_extend(&head, out).ok()?;
+        postcard::to_extend(&head, &mut out).ok()?;
         let mut rest = &self.items[..];
         while !rest.is_empty() {
             let item;
@@ -49,7 +49,7 @@ impl Bundle {
                 ticket: item.ticket.0,
                 body: item.body,
             };
-            out = postcard::to_extend(&item, out).ok()?;
+            postcard::to_extend(&item, &mut out).ok()?;
         }
         Some(out)
     }
@@ -86,7 +86,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::message::Ticket;
+    use crate::id::Ticket;
     use crate::pack::ActorTable;
     use crate::pack::bundle::BundlePacker;
 
@@ -100,7 +100,7 @@ mod tests {
         bundle.actors = [other, sender].map(|node| Actor { node, incarnation: Incarnation(5) }).into();
 
         let compact = bundle.to_compact(sender, Vec::new()).unwrap();
-        assert!(compact.len() + 20 < postcard::to_allocvec(&bundle).unwrap().len());
+        assert!(compact.len() + 20 < postcard::to_vec(&bundle).unwrap().len());
         assert_eq!(Bundle::from_compact(&compact, sender), Some(bundle));
         for at in 0..compact.len() {
             for byte in 0..=u8::MAX {

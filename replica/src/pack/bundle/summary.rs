@@ -6,8 +6,7 @@
 //! ```
 
 use crate::error::StoreError;
-use crate::id::PartitionId;
-use crate::message::Ticket;
+use crate::id::{PartitionId, Ticket};
 use crate::pack::bundle::{BundlePacker, HEADER_BYTES, Item, Kind, end_item, header};
 use crate::pack::{ActorTable, Unpacker, damaged};
 

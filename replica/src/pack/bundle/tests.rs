@@ -1,11 +1,11 @@
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
 use quickcheck::quickcheck;
 
-use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId, Seen};
-use crate::message::{Bundle, Change, Delivery, Message, Ticket};
+use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId, Seen, Ticket};
+use crate::message::{Bundle, Change, Delivery, Message};
 use crate::model::place::{CellId, CellKind, Place};
-use crate::operation::{Operation, Read, Request, Write};
-use crate::pack::bundle::{BundlePacker, NO_DIGEST, Outcome, Recipient, Reply};
+use crate::operation::{Operation, Outcome, Request, Write};
+use crate::pack::bundle::{BundlePacker, Recipient};
 use crate::pack::delta::DeltaPacker;
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::record;
@@ -77,29 +77,12 @@ fn sample() -> (Bundle, Vec<Message>) {
 
     let request = |operation| Request { timeout_ms: Some(900), ..Request::new(partition(1), "cart", operation) };
     let write = Request { quorum: Quorum::of(1), ..request(Operation::Write(Write::Set(b"milk".to_vec()))) };
-    let read = request(Operation::Read(Read::Cells(vec![CellId::value()])));
     bundle.add_write(Ticket(3), &write, &mut delta.actors);
-    // Nodes before 0.5.0 send the next two.
-    bundle.add(super::header(super::Kind::Read, partition(1), Ticket(4)), &mut delta.actors, |packer| {
-        packer.byte(0);
-        packer.array(900_u32.to_le_bytes());
-        packer.array(77_u64.to_le_bytes());
-        packer.bytes(b"cart");
-        packer.bytes.extend(postcard::to_allocvec(&Read::Cells(vec![CellId::value()])).unwrap());
-    });
-    bundle.add(super::header(super::Kind::Check, partition(2), Ticket(5)), &mut delta.actors, |packer| {
-        packer.array(78_u64.to_le_bytes());
-        packer.array(*b"cart");
-    });
-    messages.extend([
-        Message::ForwardWrite(Ticket(3), write),
-        Message::ForwardRead(Ticket(4), read, 77),
-        Message::Fetch(Ticket(5), partition(2), "cart".into(), Read::Cells(Vec::new()), NO_DIGEST),
-    ]);
-    for reply in [Reply::Held(AckLevel::Memory), Reply::Held(AckLevel::Disk), Reply::Matches] {
+    messages.push(Message::ForwardWrite(Ticket(3), write));
+    for level in [AckLevel::Memory, AckLevel::Disk] {
         for ticket in [Ticket(6), Ticket(9)] {
-            bundle.add_reply(partition(1), ticket, reply);
-            messages.push(reply.to_message(ticket, partition(1)));
+            bundle.add_reply(partition(1), ticket, level);
+            messages.push(Message::DeltaHeld(ticket, partition(1), level));
         }
     }
     (bundle.take(&delta.actors).unwrap(), messages)
@@ -115,7 +98,7 @@ fn items_unpack_to_the_messages_that_they_stand_for() {
 /// Nodes of later releases must read these bytes.
 #[test]
 fn format_of_a_bundle_is_fixed() {
-    let bytes = postcard::to_allocvec(&Message::Bundle(sample().0)).unwrap();
+    let bytes = postcard::to_vec(&Message::Bundle(sample().0)).unwrap();
     let hex: Vec<String> =
         bytes.chunks(48).map(|line| line.iter().map(|byte| format!("{byte:02x}")).collect()).collect();
     assert_eq!(hex.join("\n"), include_str!("sample.txt").trim_end());
@@ -139,11 +122,11 @@ fn reply_takes_one_byte_and_a_distant_or_earlier_ticket_starts_a_run() {
     let tickets = [1_000, 1_001, 1_256, 1_512, 1_511, 1_511, u64::MAX];
     let grown = tickets.map(|ticket| {
         let before = bundle.len();
-        bundle.add_reply(partition(0), Ticket(ticket), Reply::Matches);
+        bundle.add_reply(partition(0), Ticket(ticket), AckLevel::Disk);
         bundle.len() - before
     });
     assert_eq!(grown, [15, 1, 1, 15, 15, 15, 15]);
-    let expected = tickets.map(|ticket| Message::FetchedSame(Ticket(ticket), partition(0)));
+    let expected = tickets.map(|ticket| Message::DeltaHeld(Ticket(ticket), partition(0), AckLevel::Disk));
     assert_eq!(bundle.take(&Default::default()).unwrap().to_messages(sender()), expected);
 }
 

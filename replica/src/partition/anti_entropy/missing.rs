@@ -212,8 +212,12 @@ impl Partition {
     ) -> Result<Merged, StoreError> {
         let MissingKeys { keys, clock, residual, .. } = missing;
         let mut merged = Merged::default();
+        let own_keys = self.keys_unseen_by(txn, clock);
         for key in keys {
             let mut open = self.open_lossy(txn, &key.key.0)?;
+            Self::begin_overlap(&mut open, own_keys.as_deref());
+            // The sender may have received the edit since its deletion, so its clock does not tell.
+            let document = if key.whole { self.endangered_document(txn, &open, Some(key))? } else { None };
             for (id, state) in &key.cells {
                 let theirs = [clock, residual, &key.residual, &state.residual];
                 // The sender's clock is not kept, since only the listed events are applied in full.
@@ -234,6 +238,10 @@ impl Partition {
                 }
                 open.record.residual.union(&key.residual);
                 open.record.residual.union(residual);
+            }
+            self.end_overlap(&open, Some(key));
+            if let Some(document) = document {
+                self.note_if_stranded(txn, &open, document);
             }
             // After the joins: with their dots in the clock, the new values would count as seen and removed.
             for (dot, place) in &key.events {

@@ -221,9 +221,12 @@ impl Partition {
         self.waiting.floor.iter().for_each(|floor| covered.union(&floor.clock));
         let ahead = covered.lacking(&range.clock);
         let by_key: BTreeMap<&[u8], &KeyState> = range.keys.iter().map(|state| (&state.key.0[..], state)).collect();
+        let own_keys = self.keys_unseen_by(txn, &range.clock);
         for key in self.keys_in(txn, range)? {
             let mut open = self.open_lossy(txn, &key)?;
             let listed = by_key.get(key.as_slice()).copied();
+            Self::begin_overlap(&mut open, own_keys.as_deref());
+            let document = self.endangered_document(txn, &open, listed)?;
             let by_id = listed.map(KeyState::by_id).unwrap_or_default();
             let key_residual = listed.map_or(&no_context, |state| &state.residual);
             let own = self.cell_ids(txn, &open)?.into_iter().filter(|id| self.is_in_range(range, &key, id));
@@ -244,6 +247,10 @@ impl Partition {
                     &theirs,
                     &[&range.residual, residual, &removed],
                 )?);
+            }
+            self.end_overlap(&open, listed);
+            if let Some(document) = document {
+                self.note_if_stranded(txn, &open, document);
             }
             open.record.residual.union(key_residual);
             self.close(txn, open);

@@ -42,7 +42,28 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         self.checksums.begin();
-        let mut outcome = match write {
+        let mut outcome = self.write_without_ending(txn, key, write, procedures, pending);
+        // Retractions and feed entries share the write's transaction, so they are stored with it or not at all.
+        if self.removed.is_due() && outcome.is_ok() {
+            outcome = self.write_retractions(txn, pending);
+        }
+        if self.feeds.is_some() && outcome.is_ok() {
+            outcome = self.write_feed_entries(txn, pending);
+        }
+        self.end_write(txn, outcome.as_ref().err());
+        outcome
+    }
+
+    #[inline(always)]
+    pub(super) fn write_without_ending(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        write: &Write,
+        procedures: &dyn Procedures,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
+        let outcome = match write {
             Write::Clear => self.clear(txn, None, pending),
             Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), pending),
             Write::Call(call) => self.write_call(txn, call, procedures, pending),
@@ -55,14 +76,6 @@ impl Partition {
             let changes = std::mem::take(&mut pending.changes);
             pending.push_unlisted(&changes);
         }
-        // Retractions and feed entries share the write's transaction, so they are stored with it or not at all.
-        if self.removed.is_due() && outcome.is_ok() {
-            outcome = self.write_retractions(txn, pending);
-        }
-        if self.feeds.is_some() && outcome.is_ok() {
-            outcome = self.write_feed_entries(txn, pending);
-        }
-        self.end_write(txn, outcome.as_ref().err());
         outcome
     }
 

@@ -4,6 +4,7 @@ mod bulk;
 mod conflicts;
 pub(in crate::partition) mod feed;
 pub(in crate::partition) mod frozen;
+mod history;
 mod moving;
 mod plain;
 mod ranks;

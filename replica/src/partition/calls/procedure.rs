@@ -11,6 +11,9 @@ use crate::partition::calls::keys::Keys;
 /// The output of a map function for one key: pairs of name and value.
 pub type Mapped = Vec<(ByteString, ByteString)>;
 
+/// See [`Procedures::hold_effects`].
+pub(crate) type Effects = Box<dyn FnOnce() + Send>;
+
 /// The application's implementation of [`Write::Call`](crate::Write::Call) and related requests.
 ///
 /// A call sees only its coordinator's copy. Coordinators on both sides of a netsplit each execute their calls, and the
@@ -100,10 +103,47 @@ pub trait Procedures: fmt::Debug + Send + Sync {
     }
 
     /// Returns whether a call with a [strict](crate::QuorumKind::Strict) quorum is executed in a *term*. Of two such calls on a
-    /// partition that are acknowledged, one has seen the other. Every node needs [`Capabilities::TERMS`](crate::Capabilities::TERMS).
+    /// partition that are acknowledged, one has seen the other.
     fn needs_term(&self, call: &[u8]) -> bool {
         let _ = call;
         false
+    }
+
+    /// Returns whether a call with a [strict](crate::QuorumKind::Strict) quorum of the whole cluster is a *decision*. That is executed in a
+    /// [term](Procedures::needs_term), and no copy shows it before a majority of the owners has it. So if it fails, it has no effect, or
+    /// the effect that it had at one point in the order of all decisions. It may be executed several times, of which at most one counts.
+    ///
+    /// Every owner must have [`Capabilities::PROPOSALS`](crate::Capabilities::PROPOSALS). After a failure the core may ask for a new
+    /// incarnation, with [`Action::Amnesia`](crate::Action::Amnesia).
+    fn is_decision(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
+    /// Returns whether a call that merges may be executed as a decision is, so that it takes effect once if it is forwarded
+    /// ([`RetryPolicy::Once`](crate::RetryPolicy::Once)). It then never becomes a job, and sends whole values in place of patches.
+    /// `is_short` tells whether that is cheap for the key with a stored name.
+    fn may_be_proposed(&self, call: &[u8], is_short: &dyn Fn(&[u8]) -> bool) -> bool {
+        let _ = (call, is_short);
+        false
+    }
+
+    /// Returns whether any call may be a decision. Two owners then agree ahead on which of them may decide without the other.
+    fn has_decisions(&self) -> bool {
+        false
+    }
+
+    /// Changes a decision that lacks a majority into a call with a sloppy quorum, which fails if it comes to write. Returns whether it did.
+    #[doc(hidden)]
+    fn forbid_writes(&self, call: &mut ByteString) -> bool {
+        let _ = call;
+        false
+    }
+
+    /// Runs `execute`, which executes decisions that may never count. Returns a function that performs their effects outside their keys.
+    fn hold_effects(&self, execute: &mut dyn FnMut()) -> Option<Box<dyn FnOnce() + Send>> {
+        execute();
+        None
     }
 
     /// Returns whether a call is right whatever its keys hold. Only such a call runs on an owner whose copy has a part of
@@ -150,8 +190,8 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         Err(Failure::NotUnderstood)
     }
 
-    /// Starts a page of a map job, and returns a function that tells before each further key whether the page has taken
-    /// too long. If so, other requests run before the remaining keys are requested again. By default there is no limit.
+    /// Starts a page of a map job or a series of decisions, and returns a function that tells before each further key or call whether
+    /// that has taken too long. If so, other requests run before the rest. By default there is no limit.
     fn page_is_long(&self) -> Box<dyn Fn() -> bool> {
         Box::new(|| false)
     }

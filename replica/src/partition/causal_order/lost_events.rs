@@ -13,8 +13,8 @@
 use std::collections::BTreeSet;
 
 use crate::error::StoreError;
-use crate::id::NodeId;
-use crate::message::{Change, SurveyAnswer, Ticket};
+use crate::id::{NodeId, Ticket};
+use crate::message::{Change, SurveyAnswer};
 use crate::partition::Partition;
 use crate::partition::causal_order::waiting::Transfer;
 use crate::store::Txn;

@@ -288,7 +288,7 @@ impl Partition {
         seen: &Context,
     ) -> Result<(), StoreError> {
         self.remove_plain_cells(txn, open, seen, false)?;
-        self.discard_in_cells(txn, open, seen)?;
+        self.discard_in_key(txn, open, seen)?;
         open.record.residual.union(&self.meta.clock.lacking(seen));
         Ok(())
     }
@@ -300,12 +300,23 @@ impl Partition {
         while !is_done && let Some((path, stored)) = keys.next(txn)? {
             let opened = self.open_record(path.clone(), &stored);
             let mut open = opened.or_else(|_| self.open_lossy(txn, record::key_in(&path)?))?;
-            self.discard_in_cells(txn, &mut open, seen)?;
+            self.discard_in_key(txn, &mut open, seen)?;
             self.close(txn, open);
         }
         let lacking = self.meta.clock.lacking(seen);
         if !lacking.is_empty() {
             self.meta_mut().residual.union(&lacking);
+        }
+        Ok(())
+    }
+
+    /// Applies a removal to a key's cells, and keeps a document of which it has not seen all.
+    fn discard_in_key(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, seen: &Context) -> Result<(), StoreError> {
+        let is_concurrent = open.record.cell_count > 0 && !seen.covers(&self.meta.clock);
+        let document = if is_concurrent { self.endangered_document(txn, open, None)? } else { None };
+        self.discard_in_cells(txn, open, seen)?;
+        if let Some(document) = document {
+            self.note_if_stranded(txn, open, document);
         }
         Ok(())
     }
@@ -349,6 +360,9 @@ impl Partition {
                     if after.get(dot).is_some_and(|entry| is_reset(dot, entry)) {
                         self.index_reset(txn, dot, &Place::Cell(open.key.clone(), id.clone()));
                     }
+                }
+                if let (Some(search), Some(clock)) = (&mut open.overlap, theirs.first()) {
+                    search.note(id.kind, [&before, live, &after], clock);
                 }
                 cell.state.live = after;
                 if outcome.changed() {

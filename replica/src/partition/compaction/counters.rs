@@ -43,8 +43,6 @@ pub(crate) struct Counters {
     pub(crate) old_before_ms: u64,
     /// Whether a member is unreachable. Resets may then not settle, and no incarnation is closed.
     pub(crate) has_absent_member: bool,
-    /// A node of an earlier release reads a folded sum, but its contexts would not cancel it.
-    pub(crate) may_fold: bool,
     /// Their keys and cells.
     queue: BTreeSet<(Vec<u8>, CellId)>,
     /// The incarnations that must be closed first.
@@ -97,8 +95,7 @@ impl Partition {
         }
         let counters = &mut self.cleanup.counters;
         let is_old = oldest.millis() < counters.old_before_ms;
-        let may_fold = counters.may_fold && !counters.has_absent_member;
-        if is_old && may_fold && counters.queue.len() < MAX_QUEUED_FOLDS {
+        if is_old && !counters.has_absent_member && counters.queue.len() < MAX_QUEUED_FOLDS {
             counters.queue.insert((open.key.clone(), cell.id.clone()));
         }
     }
@@ -158,7 +155,7 @@ impl Partition {
         let step = match self.cleanup.counters.has_absent_member {
             true if !spent.is_empty() => Cleanup::Write(None, spent),
             // Expired increments would live on in the folded sum.
-            false if !has_expired && self.cleanup.counters.may_fold => self.fold(live),
+            false if !has_expired => self.fold(live),
             _ => Cleanup::Nothing,
         };
         match step {

@@ -121,7 +121,9 @@ impl Partition {
     pub(super) fn is_closed(&self, actor: &Actor) -> bool {
         let reports = self.stability.fence_reports.get(actor);
         let has_all = |node: &NodeId| match reports.and_then(|reports| reports.get(node)) {
-            _ if *node == self.me.node => self.is_stable(actor, &self.received_dots()),
+            _ if *node == self.me.node => {
+                !self.may_gain_events_of(actor) && self.is_stable(actor, &self.received_dots())
+            }
             Some(report) => self.is_stable(actor, report),
             None => false,
         };

@@ -71,6 +71,12 @@ impl DueFields {
             || self.next_expiry_ms.is_some_and(|next_ms| next_ms <= now_ms)
     }
 
+    /// Returns a cache of the same index that has yet to read the entries which this one has.
+    pub(in crate::partition) fn without_entries(&self) -> Self {
+        let first_ms = self.by_time.first().map(|(at_ms, _)| *at_ms);
+        Self { next_expiry_ms: first_ms.or(self.next_expiry_ms), ..Self::default() }
+    }
+
     fn insert(&mut self, at_ms: u64, key: &[u8], field: &[u8]) {
         self.by_key.entry(key.to_vec()).or_default().insert(at_ms, field);
         self.by_time.insert((at_ms, key.to_vec()));

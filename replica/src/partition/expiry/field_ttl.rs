@@ -12,7 +12,7 @@ use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
 use crate::partition::expiry::hide::{Ttls, is_expiry_record};
-use crate::partition::records::open::{OpenCell, OpenKey};
+use crate::partition::records::open::{LoggedWrite, OpenCell, OpenKey};
 use crate::partition::write::notes::Noted;
 use crate::partition::write::pending::{PendingWrite, Put, Sweep};
 use crate::partition::write::target::Target;
@@ -154,7 +154,12 @@ impl Partition {
         let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]).collect();
         self.record_reference(&open.key, cell.id.kind, &cell.id.name);
         let seen = dots_where(&cell.state.live, is_ttl);
+        let is_untouched = |logged: &LoggedWrite| logged.cells.get(&cell.id).is_none_or(|old| old.keeps_value);
+        let untouched = open.logged.as_deref().is_some_and(is_untouched).then(|| cell.id.clone());
         self.put_field_labels(txn, open, cell, (labels, seen), pending);
+        if let Some(old) = untouched.and_then(|id| open.logged.as_mut()?.cells.get_mut(&id)) {
+            old.keeps_value = true;
+        }
     }
 
     /// Gives a TTL to these values of a field. The TTLs of its other siblings stay.

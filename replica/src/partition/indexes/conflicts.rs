@@ -64,6 +64,19 @@ impl Partition {
         self.checksums.summary().is_some()
     }
 
+    /// Returns whether a key may have siblings in a cell, or several types.
+    pub(in crate::partition) fn may_have_hidden_values(&self, key: &[u8], record: &KeyRecord) -> bool {
+        let index = self.caches.conflicts.borrow();
+        match record.kind() {
+            _ if record.kinds_present() > 1 => true,
+            Some(CellKind::Value) => may_have_siblings(CellKind::Value, &record.value.live),
+            Some(CellKind::Field | CellKind::Score | CellKind::Item) => {
+                !self.is_conflict_index_complete() || (!index.0.is_empty() && index.contains(key))
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn has_conflict_candidates(&self) -> bool {
         self.is_conflict_index_complete() && !self.caches.conflicts.borrow().0.is_empty()
     }

@@ -4,6 +4,8 @@
 //! index is built on first use, and kept in memory and up to date while it is in use. It is only a cache: when in doubt
 //! it is dropped and rebuilt from the cells.
 
+mod trial;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -313,6 +315,7 @@ pub(in crate::partition) struct RankIndexes {
     /// The number of the current transaction, and whether it has changed an index.
     transaction: u64,
     has_changes: bool,
+    trial: Option<trial::Changes>,
 }
 
 /// A clone is empty, under the same budget.
@@ -376,6 +379,9 @@ impl RankIndexes {
                 .insert(builder.kind, CachedIndex { index, idle_rounds: 0, changed_in: self.transaction });
             // The index may include uncommitted changes of this event.
             self.has_changes = true;
+            if let Some(trial) = &mut self.trial {
+                trial.note_built(key, builder.kind);
+            }
         } else {
             self.last_uncached_index = Some((key.to_vec(), builder.kind, index));
         }
@@ -401,6 +407,9 @@ impl RankIndexes {
         let grown = cached.index.bytes as isize - before;
         cached.changed_in = self.transaction;
         self.has_changes = true;
+        if let Some(trial) = &mut self.trial {
+            trial.note_update(key, kind, name, from, to);
+        }
         self.add_bytes(grown);
     }
 

@@ -13,9 +13,8 @@ pub(crate) use scrub::ScrubReport;
 
 use std::collections::BTreeMap;
 
-use crate::id::NodeId;
+use crate::id::{NodeId, Ticket};
 use crate::merkle_tree::{FANOUT, HashTree};
-use crate::message::Ticket;
 use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::partition::Partition;
 use crate::partition::integrity::scrub_slices::KeyScrub;

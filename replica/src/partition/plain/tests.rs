@@ -3,8 +3,8 @@ use std::ops::ControlFlow;
 
 use crdt::{Content, Hlc, reading};
 
-use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
-use crate::message::{Change, Ticket};
+use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId, Ticket};
+use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Read, Write};
 use crate::pack::bundle::{BundlePacker, Recipient};
@@ -190,14 +190,8 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
             let ops: Vec<_> =
                 (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
             let (is_direct, is_observed) = (is_alone && rng.bool(), rng.u8(..4) == 0);
-            let env = WriteEnv {
-                term: None,
-                timestamp,
-                wall_ms: now_ms,
-                is_blind: false,
-                allows_per_value_ttls: seed % 16 > 1,
-                expiry_sweep: None,
-            };
+            let env =
+                WriteEnv { timestamp, wall_ms: now_ms, allows_per_value_ttls: seed % 16 > 1, ..WriteEnv::TIMELESS };
             let [of_plain, of_general] = [(&mut plain, false), (&mut general, true)].map(|(replica, takes_notes)| {
                 let mut pending = PendingWrite::with_notes(env, takes_notes);
                 pending.is_direct = is_direct;

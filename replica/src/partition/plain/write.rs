@@ -102,8 +102,11 @@ impl<'w, 's> PlainWrite<'w, 's> {
         key: &'w [u8],
         pending: &'w mut PendingWrite,
     ) -> Result<Option<Self>, StoreError> {
-        // Only the general code keeps the versions of watched keys.
+        // Only the general code keeps the versions of watched keys, and history.
         if !pending.is_plain() || partition.caches.watches.has(key) {
+            return Ok(None);
+        }
+        if partition.keeps_write(key, pending.env.intent) {
             return Ok(None);
         }
         // It alone looks at contexts other than the clock, too.

@@ -169,6 +169,10 @@ impl Partition {
         if change.may_conflict {
             self.caches.conflicts.get_mut().add(key);
         }
+        if key == feed::HISTORY {
+            self.history.may_exist = true;
+            self.history.grown_bytes += change.growth.bytes;
+        }
         self.caches.expired_keys.get_mut().note_change(change.key, change.has_ttl);
         self.checksums.update_key(change.path, (hash, namespace), change.digests, change.is_present, change.growth);
         self.is_dirty = true;

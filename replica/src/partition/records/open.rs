@@ -1,10 +1,14 @@
 //! Keys and cells that are loaded for modification. Each remembers its stored state, so that counts, digests and indexes
 //! can be updated by the difference.
 
+use std::collections::BTreeMap;
+
 use crate::digest::hash_of;
-use crate::model::place::CellId;
+use crate::history::{HistoryEntry, Intent, OldCell};
+use crate::model::place::{CellId, CellKind};
 use crate::partition::indexes::ranks::SortKey;
 use crate::partition::records::large_value::LargeValue;
+use crate::partition::records::overlap::OverlapSearch;
 use crate::record::{CellState, KeyRecord};
 use crate::store::{MAX_SHARING_BYTES, shared_bytes};
 
@@ -31,9 +35,41 @@ pub(crate) struct OpenKey {
     pub(super) old_cell_count: u64,
     /// Whether its record was unreadable, so that its value is unknown.
     pub(in crate::partition) is_damaged: bool,
+    /// The purpose of the changes to it.
+    pub(in crate::partition) intent: Intent,
+    /// What they have touched so far, if the history keeps every write of the key.
+    pub(in crate::partition) logged: Option<Box<LoggedWrite>>,
+    /// The entries for its history, which are written when it is saved.
+    pub(in crate::partition) entries: Vec<HistoryEntry>,
+    /// Set while it is joined with the state of a replica that lacks some of this one's events.
+    pub(in crate::partition) overlap: Option<Box<OverlapSearch>>,
+}
+
+/// The parts of a [`HistoryEntry`] that are collected while a key is changed.
+#[derive(Default)]
+pub(in crate::partition) struct LoggedWrite {
+    pub(in crate::partition) cells: BTreeMap<CellId, OldCell>,
+    pub(in crate::partition) is_whole: bool,
+    pub(in crate::partition) sets_ttl: bool,
 }
 
 impl OpenKey {
+    /// Keeps a cell as it was before the write's first event on it, if the write is logged.
+    #[inline]
+    pub(in crate::partition) fn log(&mut self, cell: &OpenCell) -> Option<&mut OldCell> {
+        let logged = self.logged.as_mut().filter(|_| cell.id.kind != CellKind::Deadline)?;
+        let old = || OldCell::new(cell.id.clone(), cell.state.live.clone());
+        let old = logged.cells.entry(cell.id.clone()).or_insert_with(old);
+        old.keeps_value = false;
+        Some(old)
+    }
+
+    /// Keeps the further changes out of the history, because they displace nothing that a client has written only once.
+    pub(in crate::partition) fn stop_history(&mut self) {
+        self.intent = Intent::Upkeep;
+        self.logged = None;
+    }
+
     /// Creates a key that is not stored.
     pub(in crate::partition) fn absent(key: &[u8]) -> Self {
         Self { key_hash: hash_of(key), key: key.to_vec(), ..Self::default() }

@@ -227,6 +227,7 @@ impl Partition {
             return Ok(());
         }
         self.change_key(txn, key, Target::AnyType(id), pending, |this, txn, open, pending| {
+            open.stop_history();
             open.restore_value();
             let cell = this.load_cell(txn, open, id.clone())?;
             if id.kind == CellKind::Deadline {

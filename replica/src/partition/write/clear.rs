@@ -16,22 +16,24 @@ use crate::store::Txn;
 use crate::vector_clock::Context;
 
 impl Partition {
-    /// Removes the keys of a namespace, or with `None` of all. It takes one event if no other namespace has keys.
+    /// Removes the keys of a namespace, or with `None` of all. It takes one event if nothing else is to stay: other namespaces, or history.
     pub(in crate::partition) fn clear(
         &mut self,
         txn: &mut Txn<'_>,
         namespace: Option<Namespace>,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        let Some(namespace) = namespace else { return self.clear_all(txn, pending) };
         let is_unused = self.meta.clock.is_empty() && self.meta.live_keys == 0;
-        if is_unused {
+        if is_unused || (namespace.is_none() && !self.history.rules.keeps_writes()) {
             return self.clear_all(txn, pending);
         }
         // The counts of keys cannot tell: they omit a stream that has only consumer groups.
-        let (keys, others): (Vec<_>, Vec<_>) =
-            self.keys(txn)?.into_iter().partition(|key| Namespace::split(key).0 == namespace);
-        if others.is_empty() && !keys.is_empty() {
+        let is_cleared = |key: &Vec<u8>| namespace.is_none_or(|namespace| Namespace::split(key).0 == namespace);
+        let (keys, others): (Vec<_>, Vec<_>) = self.keys(txn)?.into_iter().partition(is_cleared);
+        if let Some(namespace) = namespace.filter(|_| others.is_empty() && !keys.is_empty())
+            && !self.history.rules.keeps_writes()
+            && !self.has_history_beside(txn, namespace)?
+        {
             return self.clear_all(txn, pending);
         }
         for key in keys.into_iter().filter(|key| !feed::is_hidden(key)) {
@@ -39,7 +41,7 @@ impl Partition {
             self.write_key(txn, &key, &Write::RemoveKey, &mut own)?;
             pending.add(own);
         }
-        Ok(())
+        self.flush_history(txn, namespace, pending)
     }
 
     fn dots_of_notes(&self, txn: &Txn<'_>, hidden_key: &[u8]) -> Result<Context, Failure> {
@@ -84,6 +86,7 @@ impl Partition {
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         let (feeds, floor) = (self.stored_feeds(txn)?, [change.dot].into_iter().collect());
+        let results = self.copy_of_results(txn)?;
         self.remove_all_seen(txn, &change.seen)?;
         self.add_to_clock(txn, change.dot, change.place.borrowed());
         pending.push_change(change);
@@ -91,6 +94,12 @@ impl Partition {
             let mut open = self.open(txn, &key)?;
             self.put_resets(txn, &mut open, resets, pending)?;
             self.close(txn, open);
+        }
+        if let Some(results) = results {
+            // Without them, a retry would run a second time.
+            let mut own = PendingWrite::new(pending.env);
+            self.write_any_key(txn, feed::RESULTS, &results, &mut own)?;
+            own.changes.into_iter().for_each(|change| pending.push_change(change));
         }
         feeds.iter().try_for_each(|hidden_key| self.put_floor(txn, hidden_key, &floor, pending))
     }

@@ -10,6 +10,7 @@ use crdt::rules::{Label, number};
 use crdt::{Content, Decimal, reading};
 
 use crate::error::StoreError;
+use crate::history::Intent;
 use crate::id::{Dot, Entry};
 use crate::message::Change;
 use crate::model::feed;
@@ -161,7 +162,9 @@ impl Partition {
     ) -> Result<(Evicted, Vec<Change>), Failure> {
         let mut open = self.open(txn, key)?;
         let was_visible = self.read(txn, key, &Read::Summary, env.wall_ms)?.kind.is_some();
-        let mut pending = PendingWrite::new(WriteEnv { expiry_sweep: Some(Sweep::AllOwnersSeen), ..env });
+        // It must make room, so it adds no history.
+        let env = WriteEnv { expiry_sweep: Some(Sweep::AllOwnersSeen), intent: Intent::Upkeep, ..env };
+        let mut pending = PendingWrite::new(env);
         let is_removable = self.is_removable(txn, &open, which, env.wall_ms)?;
         // A moved copy need not be evicted, unless its TTL has been retracted.
         let is_retracted = self.removed.cut_off_at.is_some()

@@ -8,6 +8,7 @@ use crdt::rules::{Label, number};
 use crdt::{Content, reading};
 
 use crate::error::StoreError;
+use crate::history::Intent;
 use crate::id::{Actor, Dot, Entry};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
@@ -153,12 +154,24 @@ impl Partition {
         } else {
             None
         };
+        if has_expired && pending.env.intent != Intent::Upkeep {
+            self.begin_history(&mut open, Intent::Expire);
+        }
         if !fields.is_empty() {
             self.expire_fields(txn, &mut open, fields, pending)?;
         }
         if let Some(due) = due {
             self.expire(txn, &mut open, &due, pending)?;
             ttls = self.ttls(txn, &open)?;
+        }
+        self.end_history(&mut open, None, &pending.env);
+
+        self.begin_history(&mut open, target.intent(pending.env.intent));
+        let mut expiry_ms = None;
+        if let Some(logged) = open.logged.as_mut().filter(|_| pending.env.expiry_sweep.is_none()) {
+            logged.is_whole = target.is_whole_key();
+            logged.sets_ttl = target.is_whole_key() || target.is_ttl();
+            expiry_ms = ttls.as_ref().and_then(|ttls| ttls.shown_ms(&open.record.value.live, pending.now_ms()));
         }
 
         let before = self.before_write(txn, &open, ttls.as_ref(), pending)?;
@@ -174,10 +187,14 @@ impl Partition {
             }
             return Err(refused);
         }
+        self.end_history(&mut open, expiry_ms, &pending.env);
+        let entries = std::mem::take(&mut open.entries);
         if pending.changes.len() == events_before {
-            // Nothing changed, so nothing is stored.
-            return Ok(());
+            // Nothing changed, so the key is not stored.
+            return self.put_history(txn, key, entries, pending);
         }
+        // The upkeep of its TTLs displaces no value.
+        open.stop_history();
 
         // A watcher must not notice a write whose events all repeat what the key had.
         let only_repeats = version.is_some() && self.caches.watches.repeats() == pending.changes.len() - events_before;
@@ -193,7 +210,7 @@ impl Partition {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
         self.save(txn, &mut open);
-        Ok(())
+        self.put_history(txn, key, entries, pending)
     }
 
     /// Restores the state in memory after the removal of expired entries was rolled back.
@@ -230,7 +247,7 @@ impl Partition {
             Write::Put(kind, cells) => {
                 for (name, value) in cells {
                     let cell = self.load_cell(txn, open, CellId { kind: *kind, name: name.0.clone() })?;
-                    if *kind == CellKind::Score && self.can_skip(&cell, &Put::Value(&value.0), pending) {
+                    if *kind == CellKind::Score && self.can_skip(open, &cell, &Put::Value(&value.0), pending) {
                         continue;
                     }
                     pending.outcome.changed += u64::from(!cell.was_present);
@@ -250,7 +267,7 @@ impl Partition {
             Write::Add(members) => {
                 for member in members {
                     let cell = self.load_cell(txn, open, CellId::member(member.0.clone()))?;
-                    if self.can_skip(&cell, &Put::Member, pending) {
+                    if self.can_skip(open, &cell, &Put::Member, pending) {
                         continue;
                     }
                     pending.outcome.changed += u64::from(!cell.was_present);
@@ -262,6 +279,7 @@ impl Partition {
             Write::Remove(kind, names) => {
                 for ByteString(name) in names {
                     let cell = self.load_cell(txn, open, CellId { kind: *kind, name: name.clone() })?;
+                    open.log(&cell);
                     if cell.was_present {
                         pending.outcome.changed += 1;
                         self.put(txn, open, cell, &Put::Nothing, pending);
@@ -400,7 +418,11 @@ impl Partition {
     }
 
     /// Returns whether the write can be skipped because an unobserved event already has this content.
-    fn can_skip(&self, cell: &OpenCell, put: &Put<'_>, pending: &mut PendingWrite) -> bool {
+    fn can_skip(&self, open: &OpenKey, cell: &OpenCell, put: &Put<'_>, pending: &mut PendingWrite) -> bool {
+        // That event may be undone alone.
+        if open.logged.is_some() {
+            return false;
+        }
         let content = match put {
             Put::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },
             Put::Member => Content::Member,
@@ -507,6 +529,7 @@ impl Partition {
             };
             self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, &seen, marks);
         }
+        self.note_displaced(open, cell, content.as_ref(), &seen, &pending.env);
         self.caches.watches.note_write(&cell.id, &cell.state.live, content.as_ref());
 
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });

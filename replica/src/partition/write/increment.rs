@@ -82,6 +82,9 @@ impl Partition {
         by: Amount<'_>,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
+        if let Some(old) = open.log(&cell) {
+            old.added = Some(by.text().into());
+        }
         if cell.id.kind != CellKind::Field || cell.old_expiry_ms.is_none() {
             return self.add_to(txn, open, cell, by, pending);
         }

@@ -5,7 +5,8 @@ use std::num::NonZeroU64;
 use crdt::rules::Label;
 use crdt::{Content, Hlc, Tallies};
 
-use crate::id::{Actor, Dot, Entry, PartitionId};
+use crate::history::Intent;
+use crate::id::{Actor, Author, Dot, Entry, PartitionId};
 use crate::message::Change;
 use crate::model::folded_sum::Run;
 use crate::operation::Written;
@@ -45,6 +46,8 @@ pub(crate) struct WriteEnv {
     pub(crate) expiry_sweep: Option<Sweep>,
     /// The term with which its values are labelled.
     pub(crate) term: Option<NonZeroU64>,
+    pub(crate) intent: Intent,
+    pub(crate) author: Author,
 }
 
 impl WriteEnv {
@@ -56,6 +59,8 @@ impl WriteEnv {
         allows_per_value_ttls: true,
         expiry_sweep: None,
         term: None,
+        intent: Intent::Upkeep,
+        author: None,
     };
 }
 
@@ -112,6 +117,12 @@ impl PendingWrite {
     #[inline]
     pub(crate) fn set_delta(&mut self, mut delta: Box<DeltaPacker>) {
         delta.clear();
+        self.continue_delta(delta);
+    }
+
+    /// Makes it pack its changes behind those of earlier writes.
+    #[inline]
+    pub(in crate::partition) fn continue_delta(&mut self, delta: Box<DeltaPacker>) {
         self.is_direct = true;
         self.delta = Some(delta);
     }

@@ -1,5 +1,6 @@
 //! The part of a key that a write changes. It decides the type check, and which expired fields are removed first.
 
+use crate::history::Intent;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::Write;
 
@@ -29,6 +30,20 @@ impl<'t> Target<'t> {
     /// Returns whether the write replaces or removes the whole key.
     pub(in crate::partition) fn is_whole_key(self) -> bool {
         matches!(self, Target::Write(Write::Set(_) | Write::RemoveKey))
+    }
+
+    /// Returns whether the write sets or removes the key's TTL.
+    pub(in crate::partition) fn is_ttl(self) -> bool {
+        self.kind().or(self.cell().map(|id| id.kind)) == Some(CellKind::Deadline)
+    }
+
+    /// Returns what the form of a client's write says of its purpose.
+    pub(in crate::partition) fn intent(self, of_call: Intent) -> Intent {
+        match (of_call, self) {
+            (Intent::Write, Target::Write(Write::Set(_))) => Intent::Replace,
+            (Intent::Write, Target::Write(write)) if write.observed().is_some() => Intent::Resolve,
+            _ => of_call,
+        }
     }
 
     /// Returns the names of the hash fields that the write changes.

@@ -27,7 +27,8 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<bool, StoreError> {
         let cells_before = open.record.live_cells_by_kind.of(kind);
-        if cells_before <= kept.len() as u64 {
+        // A logged write names each cell that it removes.
+        if cells_before <= kept.len() as u64 || open.logged.is_some() {
             return Ok(false);
         }
         let Some(survivors) = self.load_survivors(txn, open, kind, kept)? else { return Ok(false) };
@@ -40,6 +41,7 @@ impl Partition {
         // In this order each dot is appended to its intervals.
         kept_dots.sort_unstable();
         let seen = seen.minus(&Context::from_iter(kept_dots));
+        self.note_displaced_in_key(txn, open, Some(&seen), &pending.env)?;
         self.add_unseen_event(txn, open, pending);
         self.record_removed_in_key(txn, open, &seen, &resets)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };

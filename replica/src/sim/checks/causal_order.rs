@@ -1,7 +1,6 @@
 //! An owner shows only whole writes, each with everything that its coordinator had applied before.
 //!
-//! The exception is an event that was lost: at some time no member had it, applied or held. Nodes of an earlier release apply
-//! writes as they arrive, so runs with upgrades are not checked.
+//! The exception is an event that was lost: at some time no member had it, applied or held.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +54,7 @@ impl World<'_> {
     /// Checks a node's copy after an event, if the node would answer from it as an owner.
     pub(in crate::sim) fn check_causal_order(&mut self, n: usize, may_have_merged: bool) {
         let Some((core, _)) = &self.nodes[n].process else { return };
-        if self.plan.upgrades || !core.shows_copy(partition()) {
+        if !core.shows_copy(partition()) {
             self.causal_order.checked_clocks.remove(&n);
             return;
         }
@@ -96,10 +95,12 @@ impl World<'_> {
             operation => *operation == Operation::Read(Read::All),
         };
         let has_owner = found.receipt.nodes(Part::Owner).next().is_some();
-        if self.plan.upgrades || !has_owner || self.oracle.has_ttl(&request.key) {
+        if !has_owner || self.oracle.has_ttl(&request.key) {
             return None;
         }
         let past = self.causal_order.past_of(found.cells.iter().flat_map(|(_, state)| state.live.dots()));
+        // The clock of a closed incarnation also covers the dots of its dead proposal.
+        let past = past.minus(&self.oracle.filled_gaps);
         let earlier = self.oracle.events.values().filter(|event| past.contains(&event.dot));
         for event in earlier {
             for (cell, state) in found.cells.iter().filter(|(cell, _)| is_read(cell)) {

@@ -11,7 +11,7 @@ impl World<'_> {
         if self.plan.has_moves() {
             return;
         }
-        let has_all = |n: usize| self.nodes[n].is_restored || self.durable_dots(n).covers(&written.own.context);
+        let has_all = |n: usize| self.nodes[n].is_restored || self.voted_dots(n).covers(&written.own.context);
         let owners = self.nodes.iter().find_map(Node::view).map_or(Vec::new(), |view| self.owners_in(view));
         let all_have_it = owners.into_iter().all(has_all);
         let untruthful = |holder: &&Holder| {

@@ -194,8 +194,8 @@ impl Table {
 
         self.undo.push(path, (Replaced::Spliced(undo), &[]), old_flags);
         if self.logs_splices && old_flags & (DIRTY | UNLOGGED) == DIRTY {
-            let value =
-                postcard::to_extend(splices, Vec::with_capacity(128)).expect("writing into memory does not fail");
+            let value = postcard::serialize_with_flavor(splices, Vec::with_capacity(128))
+                .expect("writing into memory does not fail");
             self.log_change(Change { is_splice: true, ..Change::edit(path, Some(&value)) });
         } else {
             let record = self.records(path).tree.shared(path).expect("a spliced record is in the table");

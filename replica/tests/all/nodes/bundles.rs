@@ -58,7 +58,7 @@ fn record(nodes: &mut Nodes) -> Rc<RefCell<Vec<(usize, bool)>>> {
     let log = Rc::clone(&sent);
     nodes.lose(move |_, _, message| {
         log.borrow_mut()
-            .push((postcard::to_allocvec(message).expect("it encodes").len(), matches!(message, Message::Bundle(_))));
+            .push((postcard::to_vec(message).expect("it encodes").len(), matches!(message, Message::Bundle(_))));
         false
     });
     sent
@@ -347,7 +347,7 @@ fn damaged_bundle_raises_an_alarm_at_most() {
         let removal = request("s", Operation::Write(Write::RemoveKey));
         let at = rng.usize(..2);
         for (to, message) in pipeline(&mut nodes, at, [set("k", "v"), increment, add, removal, get("j")]) {
-            let mut bytes = postcard::to_allocvec(&message).unwrap();
+            let mut bytes = postcard::to_vec(&message).unwrap();
             let place = rng.usize(1..bytes.len());
             bytes[place] = rng.u8(..);
             nodes.deliver(at, Vec::from_iter(postcard::from_bytes(&bytes).ok().map(|damaged| (to, damaged))));

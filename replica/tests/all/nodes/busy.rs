@@ -1,6 +1,6 @@
 //! The time for which a node is busy counts against no request and no claim.
 
-use replica::{Answer, Capabilities, CellId, Failure, Operation, Quorum, Request, RequestId, Settings, TICK_MS, Write};
+use replica::{Answer, CellId, Failure, Operation, Quorum, Request, RequestId, Settings, TICK_MS, Write};
 
 use super::support::{Nodes, request};
 
@@ -41,13 +41,6 @@ fn forwarded_write_waits_for_a_busy_coordinator_and_times_out_once_that_is_silen
 #[test]
 fn write_with_a_timeout_of_its_own_does_not_wait_for_a_busy_coordinator() {
     assert!(has_timed_out(&wait_for_busy_node(&mut with_forwarded_write(), 1, 0, true)));
-}
-
-#[test]
-fn write_does_not_wait_for_a_busy_coordinator_beside_an_earlier_release() {
-    let mut nodes = with_forwarded_write();
-    nodes.core(1).use_capabilities(Capabilities(Capabilities::BUSY_NOTICES.0 - 1));
-    assert!(has_timed_out(&wait_for_busy_node(&mut nodes, 1, 0, false)));
 }
 
 #[test]

@@ -298,7 +298,7 @@ fn write_from_a_stand_in_is_shown_only_with_the_writes_that_the_stand_in_lacked(
 
 #[test]
 fn damaged_delta_or_page_that_waits_is_reported_and_fetched_again() {
-    for table in [b'H', b'P'] {
+    for table in *b"HP" {
         let mut nodes = with_missed_batch(false);
         write_reaching(&mut nodes, 0, set("held"), &[1]);
         nodes.lose(after_pages(5));

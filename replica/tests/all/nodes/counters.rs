@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{
-    Answer, Capabilities, CellId, CellState, Failure, Keys, Observed, Operation, Procedures, Settings, Write,
-};
+use replica::{Answer, CellId, CellState, Failure, Keys, Observed, Operation, Procedures, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
@@ -91,15 +89,6 @@ fn tallies_of_retired_incarnations_become_one() {
     for at in ALL {
         assert_eq!((values(&nodes, at), cell(&nodes, at).live.len()), (vec!["37".to_owned()], 1));
     }
-}
-
-#[test]
-fn nothing_is_folded_while_a_node_has_an_earlier_release() {
-    let (mut nodes, _) = aged();
-    nodes.core(0).use_capabilities(Capabilities(Capabilities::FOLDS.0 - 1));
-    add(&mut nodes, 0, 10);
-    nodes.pass_time(60);
-    assert_eq!(cell(&nodes, 0).live.len(), 4);
 }
 
 #[test]

@@ -167,17 +167,6 @@ fn owner_and_coordinator_make_a_read_quorum_without_a_third_node() {
     assert_eq!(three.sent_count() - before, 4, "two do not make three");
 }
 
-#[test]
-fn digest_from_an_earlier_release_does_not_count_in_the_read_quorum() {
-    let mut three = nodes_with_a_value();
-    let from = three.id(2);
-    for (read, digest, expected) in [(read(), 4711, 1), (Request { quorum: Quorum::of(1), ..read() }, 4711, 0)] {
-        let sent = three.handle(0, Event::Peer(from, Message::ForwardRead(Ticket(9), read, digest)));
-        let queries = sent.iter().filter(|(_, message)| matches!(message, Message::Bundle(_))).count();
-        assert_eq!(queries, expected, "{sent:?}");
-    }
-}
-
 /// Reads of a large value must not each hold a copy while they wait for other owners.
 #[test]
 fn read_waiting_for_a_quorum_counts_its_value_in_the_read_memory_usage_until_it_times_out() {

@@ -86,7 +86,7 @@ fn writes_to_a_long_key_are_pulled_in_pages_within_the_reply_size_limit() {
         nodes.send(0, request(&key, Operation::Write(Write::Increment(CellId::value(), 1))));
     }
     nodes.lose(|_, _, message| {
-        assert!(postcard::to_allocvec(message).unwrap().len() < 2 * 64 * 1024);
+        assert!(postcard::to_vec(message).unwrap().len() < 2 * 64 * 1024);
         false
     });
     nodes.up(&[0, 1, 2]);

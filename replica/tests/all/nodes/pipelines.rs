@@ -276,7 +276,7 @@ fn owner_of_a_large_partition_receives_about_what_it_has_missed_under_steady_wri
             network.submit(0, 0, set(0));
             network.tick(&ALL[..3]);
             let pages = network.links.values().flatten().filter(|message| message.is_bulk());
-            bytes += pages.map(|page| postcard::to_allocvec(page).unwrap().len()).sum::<usize>();
+            bytes += pages.map(|page| postcard::to_vec(page).unwrap().len()).sum::<usize>();
             network.hop(&ALL[..3]);
         }
         assert!(network.nodes.contents(2).cells == network.nodes.contents(0).cells);

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use replica::{
-    Action, Actor, Answer, BatchSeq, Capabilities, ClusterId, Contents, Core, Event, HedgeCount, Incarnation,
-    JobResult, Member, Members, MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet,
-    Procedures, ReadBudget, Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
+    Action, Actor, Answer, BatchSeq, ClusterId, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member,
+    Members, MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures,
+    ReadBudget, Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
 };
 
-use crate::WITHOUT_HANDOVERS;
 use crate::disk::Disk;
 
 pub(crate) fn partition() -> PartitionId {
@@ -84,7 +83,7 @@ impl Nodes {
         let node = |id: &NodeId| {
             let mut disk = empty.clone();
             let core = disk.open(Actor { node: *id, incarnation: Incarnation(1) }, settings, &[partition()]);
-            let core = core.with_procedures(Arc::clone(&procedures)).with_scales(read_budget.clone());
+            let core = core.with_procedures(Arc::clone(&procedures)).with_read_budget(read_budget.clone());
             Node { id: *id, core, disk, last_written: BatchSeq(0), last_flushed: BatchSeq(0) }
         };
         let nodes = order.iter().map(node).collect();
@@ -138,17 +137,17 @@ impl Nodes {
         self
     }
 
-    /// Makes the nodes behave as beside a release that claims no partition and cancels no write.
+    /// Makes the nodes claim no partition and cancel no write, as those of a driver without handovers.
     pub(crate) fn without_handovers(mut self) -> Self {
-        self.nodes.iter_mut().for_each(|node| node.core.use_capabilities(WITHOUT_HANDOVERS));
+        self.nodes.iter_mut().for_each(|node| node.core.set_handovers(false));
         self
     }
 
     /// Handles an event as the coordinator on one side of a netsplit would, without asking the other owners first.
     pub(crate) fn handle_unclaimed(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
-        self.core(at).use_capabilities(WITHOUT_HANDOVERS);
+        self.core(at).set_handovers(false);
         let sent = self.handle(at, event);
-        self.core(at).use_capabilities(Capabilities::OURS);
+        self.core(at).set_handovers(true);
         sent
     }
 
@@ -429,6 +428,7 @@ impl Nodes {
                 flushed.push(batch);
             }
         }
+        let mut wants_incarnation = false;
         for action in actions {
             match action {
                 Action::Write(batch) => {
@@ -443,10 +443,17 @@ impl Nodes {
                 }
                 Action::Answer(id, answer) => self.answers.push((id, answer)),
                 Action::Alarm(text) => self.alarms.push(text),
+                Action::Amnesia(None) => wants_incarnation = true,
                 _ => {}
             }
         }
         sent.extend(flushed.into_iter().flat_map(|seq| self.handle(at, Event::Flushed(seq))));
+        if wants_incarnation {
+            let incarnation = self.incarnations.entry(self.nodes[at].id).or_insert(Incarnation(1));
+            incarnation.0 += 1;
+            let event = Event::Reincarnate(*incarnation);
+            sent.extend(self.handle(at, event));
+        }
         sent
     }
 

@@ -43,7 +43,7 @@ impl Machine {
         let actor = Actor { node: id, incarnation };
         let settings = Settings { log_bytes: LOG_BYTES, ..Settings::default() };
         let mut core = disk.open(actor, settings, &[partition()]);
-        core.use_capabilities(crate::WITHOUT_HANDOVERS);
+        core.set_handovers(false);
         let own = Member { incarnation, ..members.nodes[&id].clone() };
         let cluster = Cluster::new(id, own, Some(members.clone()), members.replicas);
         let mut machine = Self { id, cluster, core, disk, now_ms: 0, sent: Vec::new(), has_answered: false };

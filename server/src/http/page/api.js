@@ -1,8 +1,16 @@
 // @ts-check
 // Sends requests to the server of this page.
 
+/** A frozen server keeps its connections open, so only a time limit tells it from a slow one. */
+const TIMEOUT_MS = 30_000;
+
 /** The server does not respond. */
 export class Silence extends Error {}
+
+/** @returns {never} */
+function throwSilence() {
+  throw new Silence("this node is not responding, though it may have received the request");
+}
 
 /**
  * Returns the body of a response. A refusal throws the server's own message.
@@ -11,10 +19,8 @@ export class Silence extends Error {}
  * @returns {Promise<any>}
  */
 export async function ask(path, options) {
-  const response = await fetch(path, options).catch(() => {
-    throw new Silence("this node is not responding");
-  });
-  const text = await response.text();
+  const response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options }).catch(throwSilence);
+  const text = await response.text().catch(throwSilence);
   const isJson = (response.headers.get("content-type") ?? "").includes("json");
   const body = isJson && text ? JSON.parse(text) : text;
   if (!response.ok) throw new Error(body?.message ?? `${response.status} ${text}`);

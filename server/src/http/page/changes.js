@@ -1,15 +1,15 @@
 // Shows the changes of a bucket that has a feed. page.js announces the feeds.
 import { by, element, shown } from "./dom.js";
-import { changed, chosen, show } from "./page.js";
+import { keyPanel } from "./page.js";
 
 const CHANGES_SHOWN = 100;
 const RECONNECT_MS = 2000;
 let changeStream = null;
 
 function showChange([key, state]) {
-  const name = typeof key === "string" ? element("button", { type: "button", onclick: () => show(key, true) }, key) : shown(key);
+  const name = typeof key === "string" ? element("button", { type: "button", onclick: () => keyPanel.show(key) }, key) : shown(key);
   by("changes").prepend(element("li", {}, `${new Date().toLocaleTimeString()}  `, name, `  ${state}`));
-  if (key === chosen) changed(key);
+  keyPanel.noteChange(key);
 }
 
 function followFeed() {

@@ -10,14 +10,16 @@ import { by, element, messageOf, replace } from "./dom.js";
 const COLOURS = ["#2f7fd8", "#e08a1e", "#2e9e6b"];
 const POLL_MS = 400;
 const STORY_KEYS = ["cart", "hits", "tags"];
-const MAX_OTHER_KEYS = 9;
-const MAX_SCAN_PAGES = 20;
+/** So many other keys show at first, and so many more on each request. */
+const BATCH_KEYS = 24;
 const LOG_LINES = 50;
 /** What the buttons of each node write: a string, an increment and a member. */
 const WRITES = [["milk", "1", "red"], ["bread", "5", "green"], ["eggs", "20", "blue"]];
 
 /** @type {Address[]} */
 const addresses = await ask("nodes");
+let otherKeysShown = BATCH_KEYS;
+let isStartingOver = false;
 
 /** @param {string} name */
 function colourOf(name) {
@@ -29,6 +31,7 @@ class Column {
   cut = [];
   /** The other keys that it has found. @type {string[]} */
   otherKeys = [];
+  hasFurtherKeys = false;
   /** @type {Map<string, Copy>} */
   copies = new Map();
   isUp = false;
@@ -45,8 +48,9 @@ class Column {
   constructor(address, index) {
     this.address = address;
     const [value, amount, member] = WRITES[index];
-    const buttons = [["SET", "cart", value], ["INCRBY", "hits", amount], ["SADD", "tags", member]].map((words) =>
-      element("button", { type: "button", class: "command", onclick: () => this.run(...words) }, words.join(" ")));
+    const lock = ["SET", "lock", address.name, "NX", "EX", "9"];
+    const buttons = [["SET", "cart", value], ["INCRBY", "hits", amount], ["SADD", "tags", member], lock].map((words) =>
+      element("button", { type: "button", class: "command", onclick: () => this.#play(...words) }, words.join(" ")));
     this.element = element("section", { "class": "column", "data-node": address.name },
       element("h2", {}, element("a", { href: address.page }, `node ${address.name}`), this.#state, this.#cutButton),
       element("p", { class: "buttons" }, ...buttons),
@@ -74,26 +78,35 @@ class Column {
     log.prepend(element("li", {}, element("code", {}, `redis-cli -p ${this.address.port} ${words.join(" ")}`), " ", outcome));
     while (log.children.length > LOG_LINES) log.lastChild?.remove();
     const [reply] = await this.send([words]).catch((error) => [{ error: messageOf(error) }]);
-    outcome.textContent = reply?.error ?? (Array.isArray(reply) ? "done" : String(reply));
+    outcome.textContent = reply?.error ?? (Array.isArray(reply) ? "done" : String(reply ?? "(nil)"));
     if (reply?.error) outcome.className = "bad";
   }
 
+  /**
+   * A new move ends a start over that is still waiting, which would otherwise take it back.
+   * @param {...string} words
+   */
+  #play(...words) {
+    isStartingOver = false;
+    return this.run(...words);
+  }
+
   #cutOff() {
-    return this.run("DOT.FAULT", "CUT", this.address.name);
+    return this.#play("DOT.FAULT", "CUT", this.address.name);
   }
 
   async #scan() {
     const keys = [];
     let cursor = "0";
-    for (let pages = 0; pages < MAX_SCAN_PAGES && keys.length < MAX_OTHER_KEYS; pages += 1) {
+    do {
       const [page] = await this.send([["DOT.WITH", "R", "1", "TIMEOUT", "300", "SCAN", cursor, "COUNT", "100"]]);
       // A scan fails for a moment after a cut.
       if (page.error) return;
-      keys.push(...page[1].filter((/** @type {unknown} */ key) => typeof key === "string" && !STORY_KEYS.includes(key)));
+      keys.push(...page[1].filter((/** @type {string} */ key) => !STORY_KEYS.includes(key)));
       cursor = page[0];
-      if (cursor === "0") break;
-    }
-    this.otherKeys = keys;
+    } while (cursor !== "0" && keys.length <= otherKeysShown);
+    this.otherKeys = keys.filter((key) => typeof key === "string");
+    this.hasFurtherKeys = keys.length > otherKeysShown;
   }
 
   async poll() {
@@ -111,8 +124,10 @@ class Column {
       this.isUp = false;
       this.#state.textContent = "not responding";
       this.#state.title = messageOf(error);
+      this.#cutButton.disabled = true;
     }
     this.element.classList.toggle("down", !this.isUp);
+    by("more").hidden = otherKeys().length <= otherKeysShown && !columns.some((column) => column.hasFurtherKeys);
     showStep();
     setTimeout(() => this.poll(), document.hidden ? 5 * POLL_MS : POLL_MS);
   }
@@ -121,7 +136,7 @@ class Column {
     const isCut = this.cut.includes(this.address.name);
     this.element.classList.toggle("cut", isCut);
     this.#state.textContent = isCut ? "cut off" : `port ${this.address.port}`;
-    this.#cutButton.disabled = this.cut.length > 0;
+    this.#cutButton.disabled = cutNodes().length > 0;
     const cards = [...this.copies].map(([key, copy]) => this.#cardOf(key, copy));
     const isUnchanged = cards.length === this.#keys.children.length && cards.every((card, at) => card === this.#keys.children[at]);
     if (!isUnchanged) replace(this.#keys, ...cards);
@@ -155,25 +170,40 @@ const columns = addresses.map((address, index) => new Column(address, index));
 
 /** All columns show the same keys, so that one sees which node lacks one. */
 function shownKeys() {
-  const others = [...new Set(columns.flatMap((column) => column.otherKeys))].sort();
-  return [...STORY_KEYS, ...others.slice(0, MAX_OTHER_KEYS)];
+  return [...STORY_KEYS, ...otherKeys().slice(0, otherKeysShown)];
 }
 
-/** Returns whether all nodes have the same copies of the keys that the buttons write. */
+function otherKeys() {
+  return [...new Set(columns.flatMap((column) => column.otherKeys))].sort();
+}
+
+/** A node that has restarted knows of no cut, while the others keep it. So all are asked. */
+function cutNodes() {
+  return [...new Set(columns.flatMap((column) => (column.isUp ? column.cut : [])))];
+}
+
+/** Returns whether all nodes that respond have the same copies of the keys that the buttons write. */
 function haveConverged() {
-  const states = columns.map((column) => JSON.stringify(STORY_KEYS.map((key) => column.copies.get(key)?.sections)));
+  const responding = columns.filter((column) => column.isUp);
+  const states = responding.map((column) => JSON.stringify(STORY_KEYS.map((key) => column.copies.get(key)?.sections)));
   return states.every((state) => state === states[0]);
 }
 
 /** Tells the user what has happened, and what to do next. */
 function showStep() {
-  const cut = columns.find((column) => column.isUp)?.cut ?? [];
+  const cut = cutNodes();
+  const down = columns.filter((column) => !column.isUp).map((column) => column.address.name);
   let step = "1. Cut a node off.";
-  if (columns.every((column) => !column.isUp)) {
+  if (down.length === columns.length) {
     step = "The demo is not responding. Start it again with dotted demo.";
+  } else if (down.length > 0) {
+    step = `Node ${down.join(", ")} is not responding. The demo restarts a node that has exited.`;
+    if (isStartingOver) step += " The start over waits for it.";
+  } else if (isStartingOver) {
+    step = "Starting over: the sides merge, and then the keys are deleted.";
   } else if (cut.length > 0) {
     step = haveConverged()
-      ? `2. Node ${cut.join(", ")} is cut off, and both sides still take writes. Write the same keys on both.`
+      ? `2. Node ${cut.join(", ")} is cut off, and both sides still take writes. Write the same keys on both. Only the majority grants the lock.`
       : "3. The sides differ now. Write more on each, and then heal the netsplit.";
   } else if (!haveConverged()) {
     step = "The nodes exchange the writes that each lacks.";
@@ -184,19 +214,37 @@ function showStep() {
   /** @type {HTMLButtonElement} */ (by("heal")).disabled = cut.length === 0;
 }
 
-function heal() {
-  return (columns.find((column) => column.isUp) ?? columns[0]).run("DOT.FAULT", "HEAL");
+/** A node tells all that it can reach. One that it has missed still has a cut, and gets the command itself. */
+async function heal() {
+  for (const column of columns.filter((column) => column.isUp)) {
+    const [faults] = await column.send([["DOT.FAULT", "LIST"]]).catch(() => []);
+    if (faults?.[1]?.length > 0) await column.run("DOT.FAULT", "HEAL");
+  }
+}
+
+/** Returns whether no node has a cut or a key of the buttons. If one has, takes a step towards that. */
+async function tryToStartOver() {
+  const keys = [...STORY_KEYS, "lock"];
+  await heal();
+  // A removal takes only the writes that its node has seen, so a read of all three comes first. It fails until they are in contact.
+  const readAll = ["DOT.WITH", "R", "3", "PR", "3", "MONOTONIC", "EXISTS", ...keys];
+  const [existing] = await columns[0].send([readAll]).catch(() => []);
+  if (existing > 0 && isStartingOver) await columns[0].run("DEL", ...keys);
+  return existing === 0;
 }
 
 async function startOver() {
-  const last = columns[columns.length - 1];
-  if (columns.some((column) => column.cut.length > 0)) await heal();
-  // A removal takes only the writes that its node has seen, and the sides may not have merged yet.
-  await last.run("DOT.WITH", "R", "3", "MONOTONIC", "EXISTS", ...STORY_KEYS);
-  await last.run("DEL", ...STORY_KEYS);
+  const button = /** @type {HTMLButtonElement} */ (by("reset"));
+  button.disabled = true;
+  isStartingOver = true;
+  showStep();
+  while (isStartingOver && !await tryToStartOver()) await new Promise((resume) => setTimeout(resume, POLL_MS));
+  isStartingOver = false;
+  button.disabled = false;
 }
 
 by("columns").append(...columns.map((column) => column.element));
 by("heal").addEventListener("click", heal);
 by("reset").addEventListener("click", startOver);
+by("more").querySelector("button")?.addEventListener("click", () => { otherKeysShown += BATCH_KEYS; });
 for (const column of columns) column.poll();

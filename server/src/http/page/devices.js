@@ -1,6 +1,6 @@
 // Shows the connected devices and the heaviest users. page.js announces the status.
 import { by, replace } from "./dom.js";
-import { table } from "./page.js";
+import { table } from "./table.js";
 
 document.addEventListener("devices", ({ detail: { devices, heaviest_users: users } }) => {
   by("devices").hidden = devices === 0 && users.length === 0;

@@ -4,6 +4,9 @@
 /** @typedef {Node | string | null | undefined} Child */
 /** @typedef {Record<string, string | boolean | null | undefined | ((event: Event) => unknown)>} Attributes */
 
+/** A browser takes seconds to lay out megabytes of text. */
+const CHARS_SHOWN = 100_000;
+
 /** @param {string} id */
 export function by(id) {
   const found = document.getElementById(id);
@@ -46,6 +49,22 @@ export function replace(parent, ...children) {
  */
 export function shown(value) {
   return value !== null && typeof value === "object" ? JSON.stringify(value) : String(value);
+}
+
+/** @param {unknown} value */
+export function valueElement(value) {
+  const text = shown(value);
+  const rest = text.length - CHARS_SHOWN;
+  const note = rest > 0 ? element("span", { class: "quiet" }, ` and ${rest.toLocaleString()} more characters`) : null;
+  return element("pre", {}, text.slice(0, CHARS_SHOWN), note);
+}
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  for (const [unit, size] of Object.entries({ d: 86400, h: 3600, min: 60 })) {
+    if (seconds >= size) return `${Math.floor(seconds / size)} ${unit}`;
+  }
+  return `${Math.floor(seconds)} s`;
 }
 
 /** @param {unknown} error */

@@ -1,65 +1,47 @@
 // @ts-check
-// The list of keys. It is read again at every refresh, and the page changes only if the list has.
-import { ask } from "./api.js";
+// The list of keys, with those that need attention first. The page changes only if the list has.
 import { by, element, messageOf, replace, shown } from "./dom.js";
+import { Source, scanConflicts, scanKeys, scanUnread } from "./scan.js";
 
-/** @typedef {string | {base64: string}} Key */
-/** @typedef {{keys: Key[], cursor: string}} Listing */
+/** @typedef {import("./bytes.js").Bytes} Key */
+/** @typedef {{name: string, key: Key, mark: string}} Item */
 
-const PAGE_KEYS = 200;
-/** A page may have no matching key. After so many the user must ask for more. */
-const MAX_EMPTY_PAGES = 50;
+/** The scan of the history asks every partition. */
+const UNREAD_REST_MS = 10_000;
+/** The classes of the keys, in the order of the list. */
+const MARKS = ["conflict", "unread", ""];
 
 /** @param {Key} key */
 export const named = (key) => shown(key) || "(the empty key)";
+/** @param {string} id */
+const input = (id) => /** @type {HTMLInputElement} */ (by(id));
+const buttons = () => [...by("keys").querySelectorAll("button")];
 
 /**
- * Scans until `batches` pages have had keys.
- * @param {Record<string, string>} filter
- * @param {number} batches
- * @returns {Promise<Listing>}
+ * The list is a single stop of the Tab key.
+ * @param {EventTarget | null | undefined} stop
  */
-async function scan(filter, batches) {
-  const keys = [];
-  let cursor = "0";
-  let emptyPages = 0;
-  do {
-    const page = await ask(`kv?${new URLSearchParams({ ...filter, cursor, count: String(PAGE_KEYS) })}`);
-    keys.push(...page.keys);
-    cursor = String(page.cursor);
-    emptyPages += 1;
-    if (page.keys.length > 0 || emptyPages === MAX_EMPTY_PAGES) {
-      batches -= 1;
-      emptyPages = 0;
-    }
-  } while (cursor !== "0" && batches > 0);
-  return { keys, cursor };
+function setTabStop(stop) {
+  for (const button of buttons()) button.tabIndex = button === stop ? 0 : -1;
 }
 
-/**
- * Returns the first keys with conflicts, and at least those before the cursor `until`.
- * @param {string} matching
- * @param {string} until
- * @returns {Promise<Key[]>}
- */
-async function scanConflicts(matching, until) {
-  const keys = [];
-  let cursor = "0";
-  do {
-    const page = await ask(`kv?${new URLSearchParams({ matching, cursor, conflicts: "true", count: String(PAGE_KEYS) })}`);
-    keys.push(...page.keys);
-    cursor = String(page.cursor);
-  } while (cursor !== "0" && (until === "0" || Number(cursor) < Number(until)));
-  return keys;
+/** @param {KeyboardEvent} event */
+function moveFocus(event) {
+  const all = buttons();
+  const at = all.findIndex((button) => button === event.target);
+  const to = { ArrowUp: at - 1, ArrowDown: at + 1, Home: 0, End: all.length - 1 }[event.key];
+  if (to === undefined) return;
+  event.preventDefault();
+  all[to]?.focus();
 }
 
 export class KeyList {
   #onChoose;
-  #matching = "*";
-  #batches = 1;
-  /** The number of the latest read. An earlier one that ends later is dropped. */
-  #read = 0;
-  #isReading = false;
+  #search = { matching: "*", batches: 1 };
+  #all = new Source(scanKeys, 0, () => this.#render());
+  #conflicts = new Source(scanConflicts, 0, () => this.#render());
+  #unread = new Source(scanUnread, UNREAD_REST_MS, () => this.#render());
+  #sources = [this.#all, this.#conflicts, this.#unread];
   #rendered = "";
   /** @type {string | null} */
   #chosen = null;
@@ -69,76 +51,99 @@ export class KeyList {
     this.#onChoose = onChoose;
     by("search").addEventListener("submit", (event) => {
       event.preventDefault();
-      this.#search();
+      this.#startSearch();
     });
-    by("conflicts").addEventListener("change", () => this.#search());
+    by("conflicts").addEventListener("change", () => this.#startSearch());
+    by("unread").addEventListener("change", () => this.#startSearch());
     by("more").addEventListener("click", () => {
-      this.#batches += 1;
+      this.#search = { ...this.#search, batches: this.#search.batches + 1 };
       this.reload();
     });
+    by("keys").addEventListener("keydown", moveFocus);
+    by("keys").addEventListener("focusin", (event) => setTabStop(event.target));
   }
 
-  /** Reads the list again, unless the last read is still under way. */
-  async follow() {
-    if (!this.#isReading) await this.reload();
+  /** Repeats the scans that have ended and rested. */
+  follow() {
+    for (const source of this.#sources) if (source.isDue) source.read(this.#search);
   }
 
-  async reload() {
-    const read = (this.#read += 1);
-    this.#isReading = true;
-    try {
-      const matching = this.#matching;
-      const onlyConflicts = /** @type {HTMLInputElement} */ (by("conflicts")).checked;
-      const listing = await scan(onlyConflicts ? { matching, conflicts: "true" } : { matching }, this.#batches);
-      // A user who may not list conflicts gets no marks.
-      const conflicts = onlyConflicts ? listing.keys : await scanConflicts(matching, listing.cursor).catch(() => []);
-      if (read === this.#read) this.#render(listing, conflicts);
-    } catch (error) {
-      if (read === this.#read) by("count").textContent = `Cannot list the keys now: ${messageOf(error)}`;
-    }
-    if (read === this.#read) this.#isReading = false;
+  reload() {
+    for (const source of this.#sources) source.read(this.#search);
   }
 
   /** @param {Key} key */
   markChosen(key) {
     this.#chosen = shown(key);
-    for (const button of by("keys").querySelectorAll("button")) {
-      button.toggleAttribute("aria-current", button.dataset.key === this.#chosen);
-    }
+    for (const button of buttons()) button.toggleAttribute("aria-current", button.dataset.key === this.#chosen);
   }
 
-  #search() {
-    this.#matching = /** @type {HTMLInputElement} */ (by("pattern")).value || "*";
-    this.#batches = 1;
+  #startSearch() {
+    this.#search = { matching: input("pattern").value || "*", batches: 1 };
+    for (const source of this.#sources) {
+      source.listing = null;
+      source.error = null;
+    }
+    by("count").textContent = "Searching…";
     this.reload();
   }
 
-  /**
-   * @param {Listing} listing
-   * @param {Key[]} conflicts
-   */
-  #render({ keys, cursor }, conflicts) {
-    const isComplete = cursor === "0";
-    const marked = new Set(conflicts.map(shown));
-    const byName = new Map([...keys, ...conflicts].map((key) => [shown(key), key]));
-    const entries = [...byName].sort(([one], [other]) => (one < other ? -1 : 1));
-    // Among many keys, a conflict would not be found.
-    if (!isComplete) entries.sort(([one], [other]) => Number(marked.has(other)) - Number(marked.has(one)));
+  /** Returns the sources that the checkboxes ask for. The list is empty, or has failed, only if those are or have. */
+  #wanted() {
+    const wanted = [];
+    if (input("conflicts").checked) wanted.push(this.#conflicts);
+    if (input("unread").checked) wanted.push(this.#unread);
+    return wanted.length > 0 ? wanted : [this.#all];
+  }
 
+  /** @param {Source[]} sources */
+  #items(sources) {
+    /** @type {Map<string, Item>} */
+    const items = new Map();
+    for (const [rank, source] of [this.#conflicts, this.#unread, this.#all].entries()) {
+      if (!sources.includes(source)) continue;
+      const found = (source.listing?.keys ?? []).map((key) => ({ name: shown(key), key, mark: MARKS[rank] }));
+      found.sort((one, other) => (one.name < other.name ? -1 : 1));
+      for (const item of found) if (!items.has(item.name)) items.set(item.name, item);
+    }
+    return [...items.values()];
+  }
+
+  #render() {
+    const wanted = this.#wanted();
+    const failed = wanted.find((source) => source.error);
+    if (failed) {
+      by("count").textContent = `Cannot list the keys now: ${messageOf(failed.error)}`;
+      return;
+    }
+    if (wanted.some((source) => source.listing === null)) return;
+    // A user who may not list conflicts or history gets no marks.
+    const items = this.#items(wanted.includes(this.#all) ? this.#sources : wanted);
+    const isComplete = wanted.every((source) => source.listing?.isComplete);
+    const count = `${items.length.toLocaleString()} ${items.length === 1 ? "key" : "keys"}`;
     by("more").hidden = isComplete;
-    by("count").textContent = entries.length > 10 ? `${entries.length.toLocaleString()} keys${isComplete ? "" : " so far"}` : "";
-    const state = JSON.stringify([isComplete, entries.map(([name]) => [name, marked.has(name)])]);
+    if (!isComplete) by("count").textContent = `${count} so far. The search has not reached the end.`;
+    else by("count").textContent = items.length > 10 ? count : "";
+
+    const state = JSON.stringify([isComplete, items]);
     if (state === this.#rendered) return;
     this.#rendered = state;
-    const items = entries.map(([name, key]) => element("li", {}, element("button", {
+    const rows = items.map((item) => element("li", {}, this.#button(item)));
+    if (rows.length === 0) rows.push(element("li", { class: "quiet" }, isComplete ? "No keys." : "No keys so far."));
+    replace(by("keys"), ...rows);
+    const all = buttons();
+    setTabStop(all.find((button) => button === document.activeElement) ?? all[0]);
+  }
+
+  /** @param {Item} item */
+  #button({ name, key, mark }) {
+    return element("button", {
       "type": "button",
-      "class": marked.has(name) ? "conflict" : null,
+      "class": mark || null,
       "data-key": name,
       "data-is": `key ${name}`,
       "aria-current": name === this.#chosen ? "" : null,
       "onclick": () => this.#onChoose(key),
-    }, named(key))));
-    if (items.length === 0) items.push(element("li", { class: "quiet" }, isComplete ? "No keys." : "No keys so far."));
-    replace(by("keys"), ...items);
+    }, named(key));
   }
 }

@@ -1,10 +1,13 @@
 // @ts-check
 // Shows the chosen key as each of its owners has it.
 import { command } from "./api.js";
+import { spell } from "./bytes.js";
 import { copyElements } from "./description.js";
 import { element } from "./dom.js";
+import { table } from "./table.js";
 
 /** @typedef {import("./description.js").Copy} Copy */
+/** @typedef {{cell: import("./bytes.js").Bytes, dots: string[]}} Cell */
 
 /**
  * Returns no copies if the user may not run the command.
@@ -35,4 +38,22 @@ export function copiesElement(copies, colourOf) {
     return card;
   });
   return element("div", { class: "copies" }, ...cards);
+}
+
+/** @param {{reachable: unknown, cells: Cell[] | null}} owner */
+function ownerRow(owner) {
+  const cells = Array.isArray(owner.cells)
+    ? owner.cells.map(({ cell, dots }) => `${spell(cell, "plain")}: ${dots.join(" ")}`).join("\n")
+    : owner.cells;
+  return { ...owner, reachable: owner.reachable ? "yes" : "no", cells };
+}
+
+/**
+ * Returns where each owner stands, as `DOT.EXPLAIN` says it.
+ * @param {unknown} key
+ */
+export async function clockElements(key) {
+  const { slot, partition, owners, "preference-list": order } = await command("DOT.EXPLAIN", key);
+  const place = `slot ${slot}, partition ${partition}, preference list ${(order ?? []).join(", ")}`;
+  return [element("p", { class: "quiet" }, place), table(owners.map(ownerRow))];
 }

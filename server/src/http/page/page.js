@@ -1,23 +1,19 @@
 // The node's page: what /status, /merges, /kv and a few commands say. Texts of clients are only ever set as text.
 import { Silence, ask, command } from "./api.js";
 import "./changes.js";
-import { conflictsOf } from "./conflicts.js";
-import { dotElements, fingerprint } from "./description.js";
+import { colour, setMemberNames } from "./colours.js";
 import "./devices.js";
-import { by, element, replace, shown } from "./dom.js";
+import { by, duration, element, replace } from "./dom.js";
 import { healthOf } from "./health.js";
-import { KeyList, named } from "./keys.js";
-import { copiesElement, readCopies, readSummary } from "./owners.js";
+import { KeyList } from "./keys.js";
+import { KeyPanel } from "./panel.js";
+import { NetsplitReport } from "./report.js";
 
-export { SIBLINGS_SHOWN, change, changed, chosen, colourOf, show, table };
-
-const COLOURS = ["#2f7fd8", "#e08a1e", "#2e9e6b", "#c2478d", "#7a62d3", "#a8852a", "#1f9fb5", "#d2553f", "#6b8e23", "#8c6b5a"];
 const MERGES_SHOWN = 100;
 const STATUS_EVERY_MS = 2000;
+/** After this time without a status, the page says that the node is not responding. */
+const STATUS_TIMEOUT_MS = 5000;
 const LATE_S = 2;
-const ROWS_SHOWN = 500;
-const SHOW_AGAIN_MS = 1000;
-const SIBLINGS_SHOWN = 50;
 /** What is said of each member, and what that means. */
 const COLUMNS = [
   ["node", "", "name"], ["state", "as seen by this node"], ["keys", "keys that it stores"],
@@ -27,9 +23,9 @@ const COLUMNS = [
   ["ahead", "events that it has and this node lacks, as of its last report"], ["client address", ""],
 ];
 
-const colour = (place) => COLOURS[place % COLOURS.length];
-let memberNames = [];
-const colourOf = (name) => colour(memberNames.indexOf(name)) ?? "gray";
+const keyList = new KeyList((key) => keyPanel.choose(key));
+export const keyPanel = new KeyPanel(keyList);
+const report = new NetsplitReport();
 
 /** Says what is wrong; what a refresh has said, the next one takes back, and nothing else. */
 let isOfRefresh = true;
@@ -56,12 +52,6 @@ function figures(status) {
   ];
   by("figures").replaceChildren(...all.map(([name, value]) =>
     element("div", {}, element("dt", {}, name), element("dd", {}, String(value)))));
-}
-
-function duration(seconds) {
-  const parts = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
-  const [size, unit] = parts.find(([size]) => seconds >= size) || parts[3];
-  return `${Math.floor(seconds / size)} ${unit}`;
 }
 
 /** The place of the first owner that answers, in this node's zone if requests are local. */
@@ -195,8 +185,8 @@ async function fault(...words) {
 async function refresh() {
   const wasStale = document.body.classList.contains("stale");
   try {
-    const status = await ask("status");
-    memberNames = status.members.map((member) => member.name);
+    const status = await ask("status", { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) });
+    setMemberNames(status.members.map((member) => member.name));
     document.body.classList.remove("stale");
     by("node").textContent = `node ${status.node}`;
     document.title = `Dotted: ${status.node}`;
@@ -208,8 +198,10 @@ async function refresh() {
     document.dispatchEvent(new CustomEvent("devices", { detail: status }));
     const { level, text } = healthOf(status);
     trouble(text, true, level);
-    if (wasStale && chosen !== null) show(chosen, true);
-    await Promise.all([keyList.follow(), notice()]);
+    if (wasStale) keyPanel.reload();
+    keyList.follow();
+    keyPanel.follow();
+    report.follow(status.members);
   } catch (error) {
     const isSilent = error instanceof Silence;
     document.body.classList.toggle("stale", isSilent);
@@ -217,177 +209,16 @@ async function refresh() {
   }
 }
 
-// Keys
-
-const keyList = new KeyList((key) => show(key));
-let chosen = null;
-
-/** Shows a key: one that somebody has just chosen, or one that stands in the address already. */
-async function show(key, isNamed = false) {
-  chosen = key;
-  chosenCopies = null;
-  document.body.classList.add("has-key");
-  if (!isNamed) by("key").setAttribute("aria-busy", "true");
-  by("key").dataset.shown = String(performance.now());
-  const turn = by("key").dataset.shown;
-  // A binary key has no place there.
-  const address = typeof key === "string" ? `#${encodeURIComponent(key)}` : location.pathname + location.search;
-  if (!isNamed) history.pushState(null, "", address);
-  keyList.markChosen(key);
-  const parts = [element("h3", { tabindex: "-1" }, named(key))];
-  // They are read first, so that a later write differs from them.
-  const copies = await readCopies(key);
-  try {
-    parts.push(...(await contents(key)));
-    parts.push(element("h3", {}, "At each owner"), copiesElement(copies, colourOf), owners(await command("DOT.EXPLAIN", key)));
-  } catch (error) {
-    parts.push(element("p", { class: "bad" }, error.message));
-  }
-  if (by("key").dataset.shown !== turn) return;
-  chosenCopies = fingerprint(copies);
-  by("key").removeAttribute("aria-busy");
-  by("key").replaceChildren(...parts);
-  // There it stands above the list.
-  if (!isNamed && matchMedia("(max-width: 46rem)").matches) by("key").scrollIntoView();
-}
-
-/** Shows a key again that has changed; what somebody is writing there stays, and is told so. */
-let showsAgain = null;
-function changed(key) {
-  if (showsAgain !== null) return;
-  showsAgain = setTimeout(() => {
-    showsAgain = null;
-    const field = by("key").querySelector("textarea");
-    if (field && field.value !== field.dataset.was) {
-      if (!by("key").querySelector(".changed")) by("key").prepend(element("p", { class: "warn changed" }, "The key has changed since it was loaded."));
-    } else if (chosen === key) show(key, true);
-  }, SHOW_AGAIN_MS);
-}
-
-/** The fingerprint of the chosen key's copies when it was shown. */
-let chosenCopies = null;
-async function notice() {
-  const key = chosen;
-  const was = chosenCopies;
-  if (was === null) return;
-  const now = fingerprint(await readCopies(key));
-  if (now !== was && key === chosen && chosenCopies === was) changed(key);
+/** Refreshes one at a time, so that a frozen node does not use up the browser's connections. */
+async function keepRefreshing() {
+  if (!document.hidden) await refresh();
+  setTimeout(keepRefreshing, STATUS_EVERY_MS);
 }
 
 /** The key in the page's address. */
 function showNamed() {
   if (location.hash.length < 2) return;
-  try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The URL has an invalid key: write % as %25."); }
-}
-
-/** A cell's name; of one that is no text, the bytes that are no letters as redis-cli writes them. */
-const spelled = (name) => (typeof name === "string" ? name
-  : atob(name.base64).replace(/[^ -~]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`));
-
-/** Does something to the key, and shows what came of it. */
-async function change(key, how) {
-  try {
-    await how();
-    await show(key, true);
-    by("key").querySelector("h3")?.focus();
-    await keyList.reload();
-  } catch (error) {
-    by("key").prepend(element("p", { class: "bad" }, error.message));
-  }
-}
-
-/** How long the key lives, and a button that ends it. */
-async function life(key) {
-  const left_ms = await command("PTTL", key);
-  const told = left_ms >= 0 ? `expires in ${duration(Math.ceil(left_ms / 1000))} ` : "";
-  const again = element("button", { type: "button", onclick: () => show(key, true) }, "reload");
-  const choice = element("span", {});
-  // A second click at the same place must not be the one that deletes.
-  const ask = () => choice.replaceChildren(
-    element("button", { type: "button", onclick: offer }, "cancel"), " ",
-    element("button", { type: "button", onclick: () => change(key, () => command("DEL", key)) }, "delete permanently"));
-  const offer = () => choice.replaceChildren(element("button", { type: "button", onclick: ask }, "delete"));
-  offer();
-  return element("p", { class: "quiet" }, told, choice, " ", again);
-}
-
-/** The one value of a string. */
-function siblingOf(sibling, isCounter) {
-  // A counter has no single writer. Its summary names all.
-  const writer = element("p", { class: "quiet dots" }, `via ${sibling.node}, ${new Date(sibling.at).toLocaleString()}`, ...dotElements([sibling.dot], colourOf));
-  return element("div", { class: "sibling" }, element("pre", {}, shown(sibling.value)), isCounter ? null : writer);
-}
-
-async function contents(key) {
-  const type = await command("TYPE", key);
-  const conflicts = await conflictsOf(key);
-  if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
-  const summary = await readSummary(key) ?? type;
-  const about = [element("p", { class: "summary" }, summary.replace(/; expires in .*/, "")), await life(key), ...conflicts];
-  if (conflicts.length && type !== "string") about.push(element("p", { class: "quiet" }, "Plain reads show:"));
-  if (type === "ReJSON-RL") return [...about, ...await jsonDocument(key)];
-  if (type !== "string") {
-    const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
-      stream: ["XREVRANGE", "+", "-", "COUNT", ROWS_SHOWN] }[type];
-    return [...about, cells(type, await command(read[0], key, ...read.slice(1)))];
-  }
-  const seen = await command("DOT.GET", key);
-  const areMany = seen.siblings.length > 1;
-  const write = (value) => change(key, () => command("DOT.SET", key, seen.context || "-", value));
-  const siblings = conflicts.length ? [] : seen.siblings.slice(0, SIBLINGS_SHOWN).map((sibling) => siblingOf(sibling, summary.startsWith("counter")));
-  const field = element("textarea", { "aria-label": "value", spellcheck: "false" });
-  field.value = seen.siblings.map((sibling) => shown(sibling.value)).join("\n");
-  field.dataset.was = field.value;
-  // A field of text would change other bytes, and ends of lines, that nobody has touched.
-  const isText = seen.siblings.every((sibling) => typeof sibling.value === "string");
-  const untouched = () => !areMany && seen.siblings.length && field.value === field.dataset.was;
-  const save = element("button", { type: "button", onclick: () => write(untouched() ? seen.siblings[0].value : field.value) },
-    areMany ? "replace all siblings" : "write");
-  const edit = isText ? [field, save] : [element("p", { class: "quiet" }, "The value is binary. Edit it with another client.")];
-  return [...about, ...siblings, ...edit];
-}
-
-/** A document's value. */
-async function jsonDocument(key) {
-  const { fields } = await command("DOT.GET", key);
-  const text = await command("JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ");
-  const typed = fields ? [element("p", { class: "quiet" }, "This document holds a type of an app. Only its devices can edit it.")] : [];
-  return [...typed, element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
-}
-
-/** Hashes, sets, sorted sets, lists and streams (the latest first) as tables. */
-function cells(type, value) {
-  const rows = type === "hash" && !Array.isArray(value) ? Object.entries(value)
-    : type === "list" ? value.map((item, index) => [index, item]) : type === "set" ? value.map((item) => [item])
-    : type === "stream" ? value.map(([id, fields]) => [id, ...fields]) : value;
-  const body = rows.slice(0, ROWS_SHOWN).map((row) =>
-    element("tr", {}, ...row.map((cell) => element("td", {}, element("pre", {}, shown(cell))))));
-  const rest = rows.length > ROWS_SHOWN ? element("p", { class: "quiet" }, `and ${rows.length - ROWS_SHOWN} more`) : null;
-  return element("div", { class: "scrolls" }, element("table", {}, element("tbody", {}, ...body)), rest);
-}
-
-/** Where each owner stands, as DOT.EXPLAIN says it. */
-function owners({ slot, partition, owners: all, ...rest }) {
-  const order = rest["preference-list"] || [];
-  const told = element("p", { class: "quiet" }, `slot ${slot}, partition ${partition}, preference list ${order.join(", ")}`);
-  const cells = (list) => list.map(({ cell, dots }) => `${spelled(cell)}: ${dots.join(" ")}`).join("\n");
-  const rows = all.map((owner) => ({
-    ...owner, reachable: owner.reachable ? "yes" : "no", cells: Array.isArray(owner.cells) ? cells(owner.cells) : owner.cells,
-  }));
-  const toggle = (event) => { showsClocks = event.target.open; };
-  return element("details", { open: showsClocks, ontoggle: toggle }, element("summary", {}, "Clocks and stored cells"), told, table(rows));
-}
-let showsClocks = false;
-
-/** Objects as rows, under the names of which any of them says something. */
-function table(rows) {
-  const says = (value) => value !== null && value !== "" && !(Array.isArray(value) && value.length === 0);
-  const names = [...new Set(rows.flatMap((row) => Object.keys(row).filter((name) => says(row[name]))))];
-  const title = (name) => name.replaceAll("-", " ");
-  const cell = (row, name) => element("td", { "data-label": title(name) }, element("pre", {}, row[name] === undefined ? "" : shown(row[name])));
-  return element("div", { class: "scrolls" }, element("table", { class: "cards" },
-    element("thead", {}, element("tr", {}, ...names.map((name) => element("th", {}, title(name))))),
-    element("tbody", {}, ...rows.map((row) => element("tr", {}, ...names.map((name) => cell(row, name)))))));
+  try { keyPanel.show(decodeURIComponent(location.hash.slice(1))); } catch { trouble("The URL has an invalid key: write % as %25."); }
 }
 
 // Merges
@@ -410,7 +241,7 @@ function follow() {
       + `from ${merge.from}: ${merge.in.length} added, ${merge.out.length} removed, siblings ${was} → ${is}`;
     list.prepend(element("li", { class: is > 1 ? "warn" : "" }, text));
     while (list.children.length > MERGES_SHOWN) list.lastChild.remove();
-    if (merge.key === chosen) changed(chosen);
+    keyPanel.noteChange(merge.key);
   };
 }
 
@@ -419,4 +250,4 @@ keyList.reload();
 refresh().then(showNamed);
 window.addEventListener("hashchange", showNamed);
 follow();
-setInterval(() => { if (!document.hidden) refresh(); }, STATUS_EVERY_MS);
+setTimeout(keepRefreshing, STATUS_EVERY_MS);

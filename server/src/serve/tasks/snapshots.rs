@@ -1,21 +1,23 @@
 //! The task that writes the RDB file, on request and by the `save` schedule.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::Task;
-use crate::command::admin::snapshots::write_commands;
-use crate::os::clock::wall_ms;
+use crate::backup;
+use crate::backup::saves::commands::write_commands;
+use crate::base::os::clock::wall_ms;
+use crate::base::tasks::Task;
+use crate::pipeline::Host;
 use crate::tools::own;
 
 /// The pause before a scheduled save follows one that has failed.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(task: Task) {
-    let node = &task.node;
-    let mut changes = node.snapshots.subscribe();
+pub(crate) async fn run(task: Task, node: &Arc<Host>) {
+    let mut changes = backup::state(node).snapshots.subscribe();
     let mut retry_at = Instant::now();
     loop {
         let state = changes.borrow_and_update().clone();
@@ -32,7 +34,7 @@ pub(super) async fn run(task: Task) {
             .await;
             continue;
         }
-        node.snapshots.send_modify(|state| state.is_running = true);
+        backup::state(node).snapshots.send_modify(|state| state.is_running = true);
         task.start_round();
         node.disk.space.ends_save.store(false, Ordering::Relaxed);
         let path = node.options.data.join(&state.file_name);
@@ -48,7 +50,7 @@ pub(super) async fn run(task: Task) {
             }
         }
         task.finish_round(saved.clone().err());
-        node.snapshots.send_modify(|state| {
+        backup::state(node).snapshots.send_modify(|state| {
             (state.is_running, state.ended, state.error) = (false, state.ended + 1, saved.clone().err());
             state.is_frozen = false;
             if let Ok((_, losses)) = saved {

@@ -1,15 +1,17 @@
 //! The tasks that keep a node running on a disk that fills up.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use replica::{Condition, Locality, PartitionId, View};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Task;
-use crate::node::Node;
-use crate::os::ticks::Timer;
-use crate::storage::engine::EngineKind;
+use crate::backup;
+use crate::base::config::storage::EngineKind;
+use crate::base::os::ticks::Timer;
+use crate::base::tasks::Task;
+use crate::pipeline::Host;
 use crate::storage::space::{AMPLE_BYTES, Level};
 
 /// The pause between two measurements, with four times the ample free space, with ample space, and with less.
@@ -21,8 +23,7 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(500);
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);
 
 /// Measures the disk. As it fills, snapshots and saves end first, and then writes are refused.
-pub(super) async fn watch(task: Task) {
-    let node = &task.node;
+pub(super) async fn watch(task: Task, node: &Arc<Host>) {
     let space = &node.disk.space;
     // The most room that there has been while snapshots were open.
     let mut best_room = 0;
@@ -34,7 +35,7 @@ pub(super) async fn watch(task: Task) {
         let level = space.measure(node.disk.log_stats().bytes, node.disk.records().needs_room());
         space.refuses_data.store(must_refuse_data(&node.view(), node, level), Relaxed);
 
-        let has_snapshots = node.frozen.count() > 0 || node.snapshots.borrow().is_running;
+        let has_snapshots = backup::state(node).frozen.count() > 0 || backup::state(node).snapshots.borrow().is_running;
         best_room = if has_snapshots { best_room.max(level.room) } else { level.room };
         if must_end_snapshots(level, best_room - level.room) {
             end_snapshots(node);
@@ -58,14 +59,14 @@ pub(super) async fn watch(task: Task) {
         };
         // A view may tell of other nodes that are full.
         tokio::select! {
-            () = timer.sleep_until(std::time::Instant::now() + pause) => {}
+            () = timer.sleep_until(tokio::time::Instant::now() + pause) => {}
             _ = views.changed() => {}
         }
     }
 }
 
 /// A full node that has stepped aside forwards its clients' writes. If most nodes are full, no write finds a quorum.
-fn must_refuse_data(view: &View, node: &Node, level: Level) -> bool {
+fn must_refuse_data(view: &View, node: &Host, level: Level) -> bool {
     let is_full = |member: &&_| **member != node.id && view.condition(**member) == Some(Condition::FullDisk);
     let full_members = view.alive.iter().filter(is_full).count() + usize::from(level.is_full);
     if 2 * full_members > view.alive.len() {
@@ -86,9 +87,9 @@ fn must_end_snapshots(level: Level, taken_bytes: u64) -> bool {
     taken_bytes > reserve / 16 && level.spare() < (taken_bytes / 2).clamp(reserve / 4, 2 * reserve)
 }
 
-fn end_snapshots(node: &Node) {
+fn end_snapshots(node: &Host) {
     node.disk.space.ends_save.store(true, Relaxed);
-    let ended = node.frozen.end_for_space();
+    let ended = backup::state(node).frozen.end_for_space();
     if ended > 0 {
         tracing::warn!(snapshots = ended, "ended the open snapshots, because the disk is nearly full");
     }
@@ -104,7 +105,7 @@ struct Contents {
 }
 
 impl Contents {
-    fn of(node: &Node) -> Self {
+    fn of(node: &Host) -> Self {
         Self { level: node.disk.space.level(), keys: node.memory.keys(), live_bytes: node.storage.live_bytes.total() }
     }
 
@@ -123,8 +124,7 @@ impl Contents {
 }
 
 /// Gives the space of removed and replaced records back while the disk is nearly full.
-pub(super) async fn reclaim(task: Task) {
-    let node = &task.node;
+pub(super) async fn reclaim(task: Task, node: &Arc<Host>) {
     let space = &node.disk.space;
     // The baseline from which deletions and lost room are measured.
     let mut last = Contents::of(node);
@@ -151,7 +151,7 @@ pub(super) async fn reclaim(task: Task) {
         if is_urgent && now.level.is_full {
             end_snapshots(node);
         }
-        if !is_due || node.frozen.count() > 0 {
+        if !is_due || backup::state(node).frozen.count() > 0 {
             // A later deletion is measured from the most keys.
             last.keys = last.keys.max(now.keys);
             last.live_bytes = last.live_bytes.max(now.live_bytes);

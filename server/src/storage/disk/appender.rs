@@ -13,14 +13,14 @@ const MAX_IN_FLIGHT: usize = 2;
 
 /// A worker's staged edits, ready for the disk thread.
 #[must_use = "the pieces of a worker are submitted, all and in their order"]
-pub struct Piece {
+pub(crate) struct Piece {
     pub(super) jobs: Vec<Job>,
     sender: Sender<Job>,
 }
 
 impl Piece {
     /// Submits it to the disk thread.
-    pub fn submit(self) {
+    pub(crate) fn submit(self) {
         // The writer exits only with the process.
         self.jobs.into_iter().for_each(|job| drop(self.sender.send(job)));
     }

@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::base::telemetry::delays::{Cause, Delays};
 use crate::storage::disk::{Checkpoint, exit_on_failure};
 use crate::storage::engine::checkpoint::Sorted;
 use crate::storage::engine::log::Pin;
@@ -17,7 +18,6 @@ use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{Logged, MAX_LOG_BYTES};
 use crate::storage::engine::{Edits, EngineError, Sync};
 use crate::storage::space::Space;
-use crate::telemetry::delays::{Cause, Delays};
 
 /// A log of this size is checkpointed once nothing was written for `IDLE_TIME`, which shortens the next start.
 const IDLE_LOG_BYTES: u64 = 4 * 1024 * 1024;

@@ -120,7 +120,8 @@ impl CoreDisk {
     /// Takes the core's log for the disk, unless enough is in flight, and advances its checkpoint.
     pub(crate) fn next_piece(&mut self, core: &mut Core) -> Option<Piece> {
         self.advance_checkpoint(core, false);
-        if self.appender.has_room(pending_bytes(core)) {
+        let is_due = self.is_sync_requested || core.last_urgent_batch() > self.appender.last_batch;
+        if is_due && self.appender.has_room(pending_bytes(core)) {
             self.end_frame(core);
         }
         // A sync covers only the frames before it, so the request waits until the whole log is taken.

@@ -3,21 +3,23 @@
 mod group;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use replica::BatchSeq;
 
+use crate::base::config::storage::Durability;
+use crate::base::telemetry::delays::{Cause, Delays};
+use crate::base::telemetry::latency::Histogram;
 use crate::storage::disk::checkpointer::Checkpointer;
 use crate::storage::disk::writer::group::Group;
-use crate::storage::disk::{Durability, Job, OnProgress, OwnEdits, Progress, exit_on_failure};
+use crate::storage::disk::{Job, OnProgress, OwnEdits, Progress, exit_on_failure};
 use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::{Engine, EngineError, Sync};
 use crate::storage::generation::Generation;
-use crate::telemetry::delays::{Cause, Delays};
-use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,11 +36,11 @@ pub(super) struct Activity(Mutex<Option<Instant>>);
 
 impl Activity {
     fn set(&self, began: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = began;
+        *self.0.lock() = began;
     }
 
     pub(super) fn elapsed(&self) -> Duration {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |began| began.elapsed())
+        self.0.lock().map_or(Duration::ZERO, |began| began.elapsed())
     }
 }
 
@@ -244,7 +246,7 @@ mod tests {
         view.scan_back(b"ab", Some(b"aa"), &mut visit).unwrap();
         let range = |from: &str, upto: &str| (Bound::Included(from.into()), Bound::Excluded(upto.into()));
         let expected = [range("ab", "ac"), range("abc", "ac"), range("ab", "ac"), range("ab", "abc")];
-        assert_eq!(*spy.scans.lock().unwrap(), expected);
+        assert_eq!(*spy.scans.lock(), expected);
     }
 
     /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
@@ -258,12 +260,13 @@ mod tests {
             .write(Job::Records { edits: [(b"Nmembers".to_vec(), Some(b"a, b".to_vec()))].into(), done: None }, &queue);
         writer.sync();
         writer.sync();
-        assert_eq!(*spy.syncs.lock().unwrap(), 1, "once, and not again while there is nothing new");
+        assert_eq!(*spy.syncs.lock(), 1, "once, and not again while there is nothing new");
     }
 
     #[test]
     fn last_edit_of_a_record_wins_within_a_group_commit() {
-        let records = crate::storage::engine::open(crate::storage::engine::EngineKind::Memory, "".as_ref()).unwrap();
+        let records =
+            crate::storage::engine::open(crate::base::config::storage::EngineKind::Memory, "".as_ref()).unwrap();
         let mut writer = writer(Arc::clone(&records), Durability::None);
         let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
         let frame = |edits: &[&Option<Vec<u8>>]| {

@@ -2,7 +2,9 @@
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
 use crate::storage::engine::high_water::{Entry, Ledger};
@@ -39,7 +41,7 @@ impl Checked {
     }
 
     fn lock_info(&self) -> MutexGuard<'_, BatchInfo> {
-        self.next_info.lock().unwrap_or_else(PoisonError::into_inner)
+        self.next_info.lock()
     }
 
     pub(super) fn batch_info(&self) -> BatchInfo {

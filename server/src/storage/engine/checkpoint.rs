@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use replica::prefix_end;
 use replica::wal::Changes;
 
-use crate::os::file_limit::retry_while_exhausted;
+use crate::base::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::{Engine, EngineError, Sync};
 use crate::storage::generation::{Edit, Generation};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use crate::storage::engine::{EVERYTHING, Edits, Engine, EngineError, KeyRange, Sync, VisitRecord};
 
@@ -22,7 +23,7 @@ pub(crate) struct FakeEngine {
 
 impl FakeEngine {
     fn record_scan(&self, (from, upto): KeyRange<'_>) {
-        self.scans.lock().unwrap().push((from.map(<[u8]>::to_vec), upto.map(<[u8]>::to_vec)));
+        self.scans.lock().push((from.map(<[u8]>::to_vec), upto.map(<[u8]>::to_vec)));
     }
 }
 
@@ -57,7 +58,7 @@ impl Engine for FakeEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        *self.syncs.lock().unwrap() += 1;
+        *self.syncs.lock() += 1;
         Ok(())
     }
 

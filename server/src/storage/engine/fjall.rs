@@ -19,16 +19,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use fjall::{AbstractTree as _, Keyspace, Readable as _};
 use rustix::io::Errno;
 
-use crate::cold;
-use crate::os::file_limit::retry_while_exhausted;
-use crate::storage::engine::Direction;
+use crate::base::cold;
+use crate::base::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::fjall::merge::Merger;
 use crate::storage::engine::fjall::tree::SharedTree;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::{
-    Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
+    Direction, Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
 };
 use crate::storage::generation::Edit;
 use crate::storage::space::{Volume, retry_while_full};
@@ -220,7 +219,7 @@ impl Engine for Fjall {
         let wanted =
             cache_bytes(self.has_large.load(Ordering::Relaxed), self.cache_limit_bytes.load(Ordering::Relaxed));
         if self.tree.cache_bytes()? != wanted
-            && let Ok(no_compaction) = self.tree.compacting.try_lock()
+            && let Some(no_compaction) = self.tree.compacting.try_lock()
         {
             self.tree.reopen(&no_compaction, wanted, &|| Ok(()))?;
         }

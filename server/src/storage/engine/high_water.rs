@@ -14,10 +14,11 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
+use parking_lot::Mutex;
+
+use crate::base::error::Error;
 use crate::storage::engine::Engine;
 use crate::storage::engine::batch_number::BATCH_KEY;
 
@@ -198,7 +199,7 @@ impl Ledger {
 
     /// Returns the current entry.
     pub(super) fn entry(&self) -> Entry {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).entry
+        self.state.lock().entry
     }
 
     pub(super) fn is_suspect(&self) -> bool {
@@ -210,7 +211,7 @@ impl Ledger {
     /// # Errors
     /// If it cannot be written.
     pub(super) fn update(&self, edit: impl FnOnce(&mut Entry)) -> io::Result<()> {
-        let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.state.lock();
         let before = state.entry;
         edit(&mut state.entry);
         self.is_suspect.store(state.entry.is_suspect, Ordering::Relaxed);
@@ -228,15 +229,15 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records whether the log may have events, in both slots, unless that is the case already.
+    /// Records that the log may have events, in both slots, unless that is the case already.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(super) fn set_has_events(&self, has_events: bool) -> io::Result<()> {
-        if self.entry().has_events == has_events {
+    pub(super) fn note_events(&self) -> io::Result<()> {
+        if self.entry().has_events {
             return Ok(());
         }
-        (0..2).try_for_each(|_| self.update(|entry| entry.has_events = has_events).and_then(|()| self.file.sync_data()))
+        (0..2).try_for_each(|_| self.update(|entry| entry.has_events = true).and_then(|()| self.file.sync_data()))
     }
 
     /// Records that the store has a log and that all batches up to `last` are synced, in both slots.
@@ -278,7 +279,8 @@ fn has_batches(records: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Entry, Ledger};
-    use crate::storage::engine::{EngineKind, Sync, open};
+    use crate::base::config::storage::EngineKind;
+    use crate::storage::engine::{Sync, open};
 
     /// A missing ledger is damage, not a sign of another release.
     #[test]

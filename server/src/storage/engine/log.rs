@@ -12,8 +12,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use crate::cold;
-use crate::os::file_limit::retry_while_exhausted;
+use crate::base::cold;
+use crate::base::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
@@ -260,9 +260,9 @@ impl Log {
         }
     }
 
-    /// Records in the ledger whether the log may have events, which release 0.2.0 cannot replay.
-    pub(super) fn set_has_events(&self, has_events: bool) -> io::Result<()> {
-        self.ledger.set_has_events(has_events)
+    /// Records in the ledger that the log may have events, which release 0.2.0 cannot replay.
+    pub(super) fn note_events(&self) -> io::Result<()> {
+        self.ledger.note_events()
     }
 
     /// Syncs all batches to disk.

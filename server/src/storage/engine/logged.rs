@@ -10,9 +10,10 @@
 mod layers;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use replica::Replay;
 use replica::wal::Change;
 
@@ -103,15 +104,15 @@ impl Logged {
     }
 
     fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 
     fn recent(&self) -> RwLockReadGuard<'_, Recent> {
-        self.recent.read().unwrap_or_else(PoisonError::into_inner)
+        self.recent.read()
     }
 
     fn recent_mut(&self) -> RwLockWriteGuard<'_, Recent> {
-        self.recent.write().unwrap_or_else(PoisonError::into_inner)
+        self.recent.write()
     }
 
     fn engine_error(&self, error: std::io::Error) -> EngineError {
@@ -128,7 +129,7 @@ impl Logged {
     }
 
     fn lock_stats(&self) -> MutexGuard<'_, LogStats> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats.lock()
     }
 
     /// Counts a finished checkpoint.
@@ -146,8 +147,8 @@ impl Logged {
     /// Returns whether the engine may lack a writer's changes of the batches up to this one. It never waits, since the log or a
     /// checkpoint may be waiting for room.
     pub(crate) fn is_checkpoint_pending(&self, batch: u64) -> bool {
-        let is_released = self.log.try_lock().is_ok_and(|mut log| log.last_unpinned() >= batch);
-        !is_released || self.is_checkpoint_unfinished.try_lock().is_err()
+        let is_released = self.log.try_lock().is_some_and(|mut log| log.last_unpinned() >= batch);
+        !is_released || self.is_checkpoint_unfinished.is_locked()
     }
 
     /// Logs frames and `edits` as one batch. Only `edits` become readable here. The frames' authors must hold pins.
@@ -167,7 +168,7 @@ impl Logged {
         let mut log = self.log();
         // The ledger is marked first, so that a release that cannot replay a worker's frames never opens a log with any.
         if has_frames {
-            log.set_has_events(true).map_err(|error| self.engine_error(error))?;
+            log.note_events().map_err(|error| self.engine_error(error))?;
         }
         log.append(frames, sync).map_err(|error| self.engine_error(error))?;
         {
@@ -192,7 +193,7 @@ impl Logged {
     /// # Errors
     /// As [`Engine::write`].
     pub(crate) fn checkpoint(&self, changes: Sorted<'_>, pin: Option<Pin>) -> Result<(), EngineError> {
-        let mut is_unfinished = self.is_checkpoint_unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_unfinished = self.is_checkpoint_unfinished.lock();
         // A failed checkpoint has dropped its pin, so another would cover changes that only the log holds.
         if *is_unfinished {
             return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
@@ -231,19 +232,6 @@ impl Logged {
             first
         };
         delete_before(&self.folder, first).map_err(|error| self.engine_error(error))
-    }
-
-    /// Checkpoints the recent changes. If the log is empty then, release 0.2.0 can open the records again.
-    ///
-    /// # Errors
-    /// As [`Engine::write`].
-    pub(crate) fn close(&self) -> Result<(), EngineError> {
-        self.flush()?;
-        let log = self.log();
-        if log.bytes() == 0 {
-            log.set_has_events(false).map_err(|error| self.engine_error(error))?;
-        }
-        Ok(())
     }
 
     /// Freezes the recent changes, and returns them with the number of the last batch that the checkpoint covers.
@@ -352,7 +340,8 @@ impl Engine for Logged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::engine::{EngineKind, open_on_disk};
+    use crate::base::config::storage::EngineKind;
+    use crate::storage::engine::open_on_disk;
 
     #[test]
     fn no_checkpoint_covers_the_changes_of_one_that_failed() {

@@ -180,7 +180,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::storage::engine::{EngineKind, open};
+    use crate::base::config::storage::EngineKind;
+    use crate::storage::engine::open;
 
     /// Keys around the split, of which many share their head.
     fn key(rng: &mut fastrand::Rng) -> Vec<u8> {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Sync, VisitRecord};
 use crate::storage::generation::Direction;
@@ -15,7 +16,7 @@ pub(super) struct Memory(RwLock<Records>);
 
 impl Memory {
     fn records(&self) -> RwLockReadGuard<'_, Records> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
@@ -50,7 +51,7 @@ impl Engine for Memory {
     }
 
     fn write(&self, edits: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
-        let mut records = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.0.write();
         for (key, edit) in edits {
             match edit {
                 Some(value) => drop(records.insert(key.to_vec(), value.to_vec())),

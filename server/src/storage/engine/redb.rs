@@ -10,9 +10,9 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use redb::{
     CompactionError, ConcurrencyMode, Database, DatabaseError, Durability, ReadOnlyDatabase, ReadableDatabase,
     ReadableTableMetadata as _, StorageError, TableDefinition,
@@ -84,7 +84,7 @@ impl Redb {
     }
 
     fn commit(&self, edits: &mut Edits<'_>, durability: Durability) -> Result<(), EngineError> {
-        let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _committing = self.committing.lock();
         let mut txn = self.database().begin_write().map_err(engine_error)?;
         txn.set_durability(durability).map_err(engine_error)?;
         {
@@ -109,7 +109,7 @@ impl<D: ReadableDatabase> Redb<D> {
     }
 
     fn database(&self) -> RwLockReadGuard<'_, D> {
-        self.database.read().unwrap_or_else(PoisonError::into_inner)
+        self.database.read()
     }
 
     fn records(&self) -> Result<Records, EngineError> {
@@ -124,7 +124,7 @@ impl Reads for Records {
     }
 
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        for item in direction.arrange(self.range::<&[u8]>(range).map_err(engine_error)?) {
+        for item in direction.arrange(redb::ReadableTable::range(self, range).map_err(engine_error)?) {
             let (key, value) = item.map_err(engine_error)?;
             if visit(key.value(), value.value()).is_break() {
                 break;
@@ -167,11 +167,11 @@ impl Engine for Redb {
     }
 
     fn reclaim(&self, _: &dyn Fn() -> bool) -> Result<bool, EngineError> {
-        let Ok(_no_commit) = self.committing.try_lock() else { return Ok(false) };
-        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(_no_commit) = self.committing.try_lock() else { return Ok(false) };
+        let mut database = self.database.write();
         // The reads under way end soon, but a snapshot does not.
         for _ in 0..READER_WAITS {
-            match database.compact() {
+            match database.compact(redb::CompactionMode::Balanced) {
                 Ok(_) => return Ok(true),
                 Err(CompactionError::TransactionInProgress) => std::thread::sleep(READER_WAIT_TIME),
                 Err(why) => return Err(engine_error(why)),

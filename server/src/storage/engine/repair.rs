@@ -13,21 +13,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::error::Error;
+use crate::base::config::storage::EngineKind;
+use crate::base::error::Error;
 use crate::storage::engine::batch_number::{BatchInfo, MissingBatches};
-use crate::storage::engine::checkpoint::CHUNK_BYTES;
-use crate::storage::engine::checkpoint::Sorted;
+use crate::storage::engine::checkpoint::{CHUNK_BYTES, Sorted};
 use crate::storage::engine::fjall::legacy;
 use crate::storage::engine::fjall::rescue::{self, Tables};
 use crate::storage::engine::high_water::{Entry, Ledger};
-use crate::storage::engine::log::replay;
-use crate::storage::engine::log::replay::Replaying;
+use crate::storage::engine::log::replay::{self, Replaying};
 use crate::storage::engine::logged::Logged;
 use crate::storage::engine::salvage::{salvage, salvage_keys};
 use crate::storage::engine::unreadable::{copy_lossy, remove_folder};
-use crate::storage::engine::{
-    BOOTSTRAP_MARKER, Engine, EngineError, EngineKind, Loss, Sync, open_logged, redb, with_suffix,
-};
+use crate::storage::engine::{BOOTSTRAP_MARKER, Engine, EngineError, Loss, Sync, open_logged, redb, with_suffix};
 
 /// The result of a repair.
 pub struct Mended {
@@ -38,10 +35,10 @@ pub struct Mended {
 }
 
 /// A filter that selects records by key.
-pub type Wanted<'a> = dyn Fn(&[u8]) -> bool + 'a;
+pub(crate) type Wanted<'a> = dyn Fn(&[u8]) -> bool + 'a;
 
 /// A callback that writes further records into the repaired store.
-pub type Complete<'a> = dyn Fn(&Arc<dyn Engine>, &mut Loss) -> Result<(), EngineError> + 'a;
+pub(crate) type Complete<'a> = dyn Fn(&Arc<dyn Engine>, &mut Loss) -> Result<(), EngineError> + 'a;
 
 /// Renames the records by adding `suffix`, and replaces them with the intact, wanted ones plus what `complete`
 /// writes. The damaged records are not read if none are wanted. With `is_bootstrapping`, the new store is marked as

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::{read_backup, selected_database};
-use crate::error::Error;
+use crate::backup::export::HISTORY;
+use crate::base::error::Error;
 use crate::tools::client::{Argv, ServerOptions, number};
 use crate::tools::copy::{KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, ServerSink, Sink as _, key_of};
 use crate::tools::progress::bar;
@@ -15,7 +16,7 @@ const PAGE_KEYS: usize = 256;
 
 /// The flags of `dotted restore`.
 #[derive(Args, Clone, Debug)]
-pub struct RestoreOptions {
+pub(crate) struct RestoreOptions {
     /// The backup file.
     pub file: PathBuf,
     #[command(flatten)]
@@ -34,7 +35,7 @@ pub struct RestoreOptions {
 /// # Errors
 /// [`Error::NotABackup`], before anything is sent, if the file is damaged or truncated. [`Error::NotEmpty`] if the
 /// server has keys. [`Error::NotAllTaken`], after all other keys are restored, if some were rejected.
-pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
+pub(crate) fn restore(options: &RestoreOptions) -> Result<(), Error> {
     let mut databases = Vec::new();
     let keys = read_backup(&options.file, &mut |command| {
         databases.extend(selected_database(&command));
@@ -72,15 +73,17 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
             return pages.flush()?.client()?.select(database);
         }
         let key = key_of(&command);
+        let is_wanted = options.matching.as_ref().is_none_or(|it| crate::base::glob::matches(it.as_bytes(), key));
+        // History adds to what the server has, whether or not its key is restored.
+        if command[0] == b"DOT.IMPORT" && command[2] == HISTORY.as_bytes() {
+            return if is_wanted { pages.flush()?.put(command) } else { Ok(()) };
+        }
         let is_first = last_key.as_deref() != Some(key);
         if is_first {
             last_key = Some(key.to_vec());
             bar.inc(1);
         }
-        if options.matching.as_ref().is_some_and(|pattern| !crate::glob::matches(pattern.as_bytes(), key)) {
-            return Ok(());
-        }
-        pages.add(command, is_first)
+        if is_wanted { pages.add(command, is_first) } else { Ok(()) }
     })?;
     pages.flush()?;
     bar.finish_and_clear();

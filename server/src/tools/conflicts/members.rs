@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::Error;
-use crate::keyspace::description::excerpt;
+use crate::base::error::Error;
+use crate::conflicts::description::excerpt;
 use crate::tools::client::{Client, field, items_in, number_in};
 
 const NAME_CHARS: usize = 100;

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
-use crate::cold;
-use crate::command::conflict::TYPES;
-use crate::command::conflict::policy::Policy;
-use crate::json_bytes::text as json_text;
-use crate::keyspace::description::{Row, excerpt, removal_among, role_of, table};
-use crate::os::clock::wall_ms;
+use crate::base::cold;
+use crate::base::json_bytes::text as json_text;
+use crate::base::os::clock::wall_ms;
+use crate::conflicts::conflict::TYPES;
+use crate::conflicts::conflict::policy::Policy;
+use crate::conflicts::description::excerpt::pattern_of;
+use crate::conflicts::description::{Row, excerpt, removal_among, role_of, table};
 use crate::tools::client::{bytes, field, named};
 use crate::tools::conflicts::read::{Conflict, KeyConflicts};
 use crate::tools::table::Table;
@@ -153,11 +154,7 @@ pub(super) struct Summary {
 
 /// Returns a key up to its first colon or slash, or else up to its first digit.
 fn prefix_of(key: &[u8]) -> String {
-    let separator = key.iter().position(|byte| b":/".contains(byte)).map(|at| at + 1);
-    match separator.or_else(|| key.iter().position(u8::is_ascii_digit)) {
-        Some(end) => escaped(&key[..end]) + "*",
-        None => escaped(key),
-    }
+    escaped(&pattern_of(key))
 }
 
 impl Summary {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::{CellKind, Namespace};
 
-use crate::command::conflict::TYPES;
-use crate::command::conflict::policy::Policy;
-use crate::error::Error;
-use crate::keyspace::merge_report::type_name;
+use crate::base::error::Error;
+use crate::conflicts::conflict::TYPES;
+use crate::conflicts::conflict::policy::Policy;
+use crate::pipeline::values::type_name;
 use crate::tools::client::{
     Argv, Client, argv, argv_of, bytes, field, info_field, items_in, named, number, number_in, strings, text,
 };
@@ -60,8 +60,6 @@ pub(super) struct KeyConflicts {
     pub(super) type_name: String,
     /// Whether it is a document that devices sync.
     pub(super) has_devices: bool,
-    /// Whether its coordinator knows `DETAILS` and `PICKS`, which 0.5.0 does not.
-    pub(super) has_details: bool,
     conflicts: Vec<Conflict>,
     /// The values of all its types, if it has several.
     pub(super) contents: Vec<OwnedFrame>,
@@ -123,42 +121,23 @@ pub(super) fn batches(names: &[KeyName]) -> impl Iterator<Item = &[KeyName]> {
 }
 
 /// Each page searches a whole document, so pages are as large as a node makes them.
-fn page_command(name: &KeyName, cursor: &str, details: Option<&str>) -> Argv {
-    let options = ["CURSOR", cursor, "COUNT", "1000000"].into_iter().chain(details).map(str::as_bytes);
+fn page_command(name: &KeyName, cursor: &str) -> Argv {
+    let options = ["CURSOR", cursor, "COUNT", "1000000", "DETAILS"].map(str::as_bytes);
     argv([&b"DOT.GET"[..], &name.key].into_iter().chain(options))
-}
-
-/// Returns `None` if a node does not know the options.
-fn first_pages(
-    client: &mut Client,
-    batch: &[KeyName],
-    details: Option<&str>,
-) -> Result<Option<Vec<OwnedFrame>>, Error> {
-    let commands: Vec<Argv> = batch.iter().map(|name| page_command(name, "0", details)).collect();
-    match client.pipeline(&commands) {
-        Err(Error::Answer { why, .. }) if why == "ERR syntax error" => Ok(None),
-        pages => pages.map(Some),
-    }
 }
 
 /// Selects the database of a batch, and reads those of its keys that still have conflicts.
 pub(super) fn conflicts_of(client: &mut Client, batch: &[KeyName]) -> Result<Vec<KeyConflicts>, Error> {
     let Some(first) = batch.first() else { return Ok(Vec::new()) };
     client.select(first.database)?;
-    let mut details = Some("DETAILS");
-    let mut pages = first_pages(client, batch, details)?;
-    if pages.is_none() {
-        details = None;
-        pages = first_pages(client, batch, details)?;
-    }
-    let pages = pages.ok_or_else(|| Error::NotWell("dotted conflicts needs 0.5.0 or later on all nodes".to_owned()))?;
+    let commands: Vec<Argv> = batch.iter().map(|name| page_command(name, "0")).collect();
+    let pages = client.pipeline(&commands)?;
     let mut keys = Vec::new();
     for (name, mut page) in batch.iter().zip(pages) {
         let mut key = KeyConflicts {
             name: name.clone(),
             type_name: field(&page, "type"),
             has_devices: number_in(&page, "devices") > 0,
-            has_details: details.is_some(),
             conflicts: Vec::new(),
             contents: Vec::new(),
         };
@@ -167,7 +146,7 @@ pub(super) fn conflicts_of(client: &mut Client, batch: &[KeyName]) -> Result<Vec
             key.contents.extend_from_slice(items_in(&page, "contents"));
             match field(&page, "cursor").as_str() {
                 "0" => break,
-                cursor => page = client.call(&page_command(name, cursor, details))?,
+                cursor => page = client.call(&page_command(name, cursor))?,
             }
         }
         if !key.conflicts.is_empty() {

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::command::conflict::NO_SUCH_CONFLICT;
-use crate::command::conflict::policy::Policy;
-use crate::error::Error;
+use crate::base::error::Error;
+use crate::conflicts::conflict::NO_SUCH_CONFLICT;
+use crate::conflicts::conflict::policy::Policy;
 use crate::tools::client::{Argv, Client, argv, number};
 use crate::tools::conflicts::output::{json_line, quoted};
 use crate::tools::conflicts::read::{KeyConflicts, KeyName, batches, conflicts_of};
@@ -109,7 +109,7 @@ fn pick_commands(key: &KeyConflicts, picks: &[Pick<'_>]) -> Vec<Argv> {
         argv([&b"DOT.RESOLVE"[..], &key.name.key].into_iter().chain(words.into_iter().map(str::as_bytes)))
     };
     let mut commands = Vec::new();
-    if key.is_document() && key.has_details {
+    if key.is_document() {
         for picks in picks.chunks(PICKS_PER_COMMAND) {
             let mut words = vec!["PICKS"];
             words.extend(picks.iter().flat_map(|pick| [pick.number.as_str(), pick.id]));

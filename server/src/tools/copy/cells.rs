@@ -6,15 +6,15 @@
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::CellKind;
 
-use crate::command::data::hyperloglog::{ForRedis, for_redis};
-use crate::command::dot::export::{FIELD_TTL, kind_named};
-use crate::error::Error;
-use crate::keyspace::stream::state::{self, State};
-use crate::keyspace::stream::{self, EntryId};
+use crate::backup::export::{FIELD_TTL, kind_named};
+use crate::base::error::Error;
 use crate::tools::client::{Argv, Client, argv, named, number, strings};
 use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::pages::{Batch, Pages, cells, has_more};
 use crate::tools::copy::{Outcome, Sink, groups};
+use crate::types::hyperloglog::{ForRedis, for_redis};
+use crate::types::stream::state::{self, State};
+use crate::types::stream::{self, EntryId};
 
 /// The most siblings that one `DOT.SET` takes.
 const SET_SIBLINGS: usize = 4_096;

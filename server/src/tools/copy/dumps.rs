@@ -2,12 +2,13 @@
 
 use replica::ByteString;
 
-use crate::error::Error;
-use crate::keyspace::dump::{Contents, Dump, score_text};
-use crate::keyspace::stream::state::{self, State};
-use crate::keyspace::stream::{EntryId, group, unpack};
+use crate::base::error::Error;
+use crate::pipeline::group::dump::{Contents, Dump};
 use crate::tools::client::{Argv, argv, argv_of};
 use crate::tools::copy::{PART_BYTES, Sink};
+use crate::types::dump::score_text;
+use crate::types::stream::state::{self, State};
+use crate::types::stream::{EntryId, group, unpack};
 
 /// The most items that one command adds.
 const PAGE_ITEMS: usize = 1_000;
@@ -77,7 +78,7 @@ pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink) -> 
         }
         Contents::Stream(cells) => stream(key, cells),
         Contents::Json(text) => {
-            vec![argv([&b"JSON.SET"[..], key, b"$", crate::keyspace::document::split_state(&text.0).0])]
+            vec![argv([&b"JSON.SET"[..], key, b"$", crate::types::document::split_state(&text.0).0])]
         }
     };
     let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
-use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::{Activity, Delivery, GroupRecord, Notes, latest_note};
-use crate::os::clock::wall_ms;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
 use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, named, number, strings};
 use crate::tools::copy::Sink;
 use crate::tools::copy::pages::{Pages, cells};
+use crate::types::stream::EntryId;
+use crate::types::stream::group::{Activity, Delivery, GroupRecord, Notes, latest_note};
 
 /// The number of pending entries read per page.
 const PAGE_ENTRIES: usize = 1_000;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Error;
-use crate::os::logging::{one_line, say_last};
+use crate::base::error::Error;
+use crate::base::os::logging::{one_line, say_last};
 
 /// The number of names shown for each kind of loss.
 const SHOWN_NAMES: usize = 10;

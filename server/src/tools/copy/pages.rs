@@ -2,7 +2,7 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Client, argv, argv_of, bytes, items, items_in, number, number_in, strings};
 use crate::tools::copy::{KEYS_PROGRESS, PAGE_KEYS, Scan, databases};
 use crate::tools::progress::bar;

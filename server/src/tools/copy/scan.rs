@@ -2,7 +2,7 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::client::{Argv, Client, argv_of, bytes};
 
 pub(in crate::tools) struct Scan {

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED_KEY, display_key, key_of};
-use crate::error::Error;
-use crate::keyspace::buckets;
+use crate::base::error::Error;
+use crate::cluster::buckets;
 use crate::tools::client::{
     Argv, Client, MAX_ATTEMPTS, RETRY_DELAY, argv, bytes, field, is_transient_error, items, named, number,
 };
@@ -265,7 +265,9 @@ impl Sink for ServerSink {
 
     fn put_keyless(&mut self, mut command: Argv) -> Result<(), Error> {
         self.send()?;
-        if self.on_existing != OnExisting::Replace {
+        // That option follows the keys, and adds to the bucket's others.
+        let is_history = command[0] == b"DOT.BUCKET" && command.get(3).is_some_and(|option| option == b"HISTORY");
+        if self.on_existing != OnExisting::Replace && !is_history {
             let name = command.get(2).map_or(&[][..], Vec::as_slice);
             let exists = match command[0].as_slice() {
                 b"DOT.ACL" => self.knows_user(name)?,
@@ -279,9 +281,11 @@ impl Sink for ServerSink {
                 command.retain(|word| word != b"REPLACE");
             }
         }
-        if command[0] == b"DOT.BUCKET" && command.len() > 2 && self.has_bucket(&command[2])? {
+        if command[0] == b"DOT.BUCKET" && command.len() > 2 && !is_history && self.has_bucket(&command[2])? {
             let mut unset: Argv = vec![command[0].clone(), b"UNSET".to_vec(), command[2].clone()];
-            let names = buckets::OPTIONS.split(' ').map(|name| name.as_bytes().to_vec());
+            // The history of the target stays, so that the restore itself can be undone.
+            let names =
+                buckets::OPTIONS.split(' ').filter(|name| *name != "HISTORY").map(|name| name.as_bytes().to_vec());
             unset.extend(names.filter(|name| !command[3..].contains(name)));
             self.client.call(&unset)?;
         }

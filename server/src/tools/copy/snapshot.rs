@@ -2,14 +2,14 @@
 
 use std::io::Read;
 
-use crate::error::Error;
-use crate::keyspace::dump::Dump;
-use crate::keyspace::rdb::{Item, Snapshot};
-use crate::os::clock::wall_ms;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
+use crate::pipeline::group::dump::Dump;
 use crate::tools::client::argv;
 use crate::tools::copy::source::TYPE_LOSS;
 use crate::tools::copy::{Outcome, PAGE_KEYS, Selection, Sink, display_key, put_dump};
 use crate::tools::progress::bar;
+use crate::types::rdb::{Item, Snapshot};
 
 /// Copies a snapshot that has this name. `on_key` gets the database and name of each key, and whether it was copied.
 pub(in crate::tools) fn copy_snapshot(
@@ -18,7 +18,7 @@ pub(in crate::tools) fn copy_snapshot(
     to: &mut dyn Sink,
     on_key: &mut dyn FnMut(u32, Vec<u8>, bool),
 ) -> Result<Outcome, Error> {
-    let unreadable = |why: crate::keyspace::rdb::Unreadable| Error::Setting(name.to_owned(), why.to_string());
+    let unreadable = |why: crate::types::rdb::Unreadable| Error::Setting(name.to_owned(), why.to_string());
     let mut snapshot = Snapshot::open(reader).map_err(unreadable)?;
     let mut outcome = Outcome::default();
     let mut page = Vec::<(Vec<u8>, Dump)>::new();

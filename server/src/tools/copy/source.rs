@@ -5,17 +5,17 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::command::data::hyperloglog::is_sketch;
-use crate::error::Error;
-use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::state::State;
-use crate::os::clock::wall_ms;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
 use crate::tools::client::{
     Argv, Client, argv, argv_of, bytes, items, items_in, named, number, number_in, strings, text,
 };
 use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::pages::Pages;
 use crate::tools::copy::{Losses, Outcome, PART_BYTES, Scan, Sink, display_key, groups};
+use crate::types::hyperloglog::is_sketch;
+use crate::types::stream::EntryId;
+use crate::types::stream::state::State;
 
 /// The number of members, fields, elements or entries copied per page.
 const PAGE_ITEMS: &[u8] = b"1000";
@@ -149,8 +149,13 @@ impl<'c> Source<'c> {
         let buckets = items(&answers[1]).iter().filter_map(|bucket| {
             let mut command = argv([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
-                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT", b"EVICTABLE", b"CONDITIONAL"]
-                    .contains(&bytes(name));
+                // It is set after the keys, whose copying is no write to undo.
+                if bytes(name) == b"HISTORY" {
+                    continue;
+                }
+                let is_switch =
+                    [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT", b"EVICTABLE", b"CONDITIONAL", b"EACHSIDE"]
+                        .contains(&bytes(name));
                 command.push(bytes(name).to_vec());
                 command.extend((!is_switch).then(|| text(value).into_bytes()));
             }
@@ -185,7 +190,7 @@ impl<'c> Source<'c> {
         let replies = self.from.pipeline(&requests.collect::<Vec<_>>())?;
         let from_ms = if self.has_expiry_times { 0 } else { wall_ms() as i64 };
         let mut found = Vec::with_capacity(keys.len());
-        for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
+        for (key, replies) in keys.iter().zip(replies.as_chunks::<2>().0) {
             let kind = text(&replies[0]);
             let expiry_ms = number(&replies[1]);
             match kind.as_str() {
@@ -273,7 +278,7 @@ impl<'c> Source<'c> {
             }
             if put == b"ZADD" {
                 // A scan shows a member before its score, which is written before it.
-                parts.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
+                parts.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.swap(0, 1));
             }
             if !parts.is_empty() {
                 to.put(argv([put, key].into_iter().chain(parts)))?;

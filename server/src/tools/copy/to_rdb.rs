@@ -9,18 +9,18 @@ use crdt::hub::Hub;
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::CellKind;
 
-use crate::command::data::hyperloglog::{ForRedis, for_redis};
-use crate::command::dot::export::{FIELD_TTL, kind_named};
-use crate::error::Error;
-use crate::keyspace::dump::parse_score;
-use crate::keyspace::rdb::output::{DEFAULT_VERSION, Dialect, Element, SnapshotWriter, Spool};
-use crate::keyspace::stream::group::{self, GroupRecord};
-use crate::keyspace::stream::state;
-use crate::os::files;
-use crate::resp::parse_integer;
+use crate::backup::export::{FIELD_TTL, kind_named};
+use crate::base::error::Error;
+use crate::base::os::files;
+use crate::base::resp::parse_integer;
 use crate::tools::client::{Client, argv, bytes, items, named, number, strings};
 use crate::tools::copy::pages::{Pages, cells};
 use crate::tools::copy::{Outcome, Selection, display_key};
+use crate::types::dump::parse_score;
+use crate::types::hyperloglog::{ForRedis, for_redis};
+use crate::types::rdb::output::{DEFAULT_VERSION, Dialect, Element, SnapshotWriter, Spool};
+use crate::types::stream::group::{self, GroupRecord};
+use crate::types::stream::state;
 
 const SIBLINGS: &str = "keys saved without their siblings, as Redis holds one value";
 const HIDDEN_TYPES: &str = "keys saved with only the type that they show, as Redis holds one";

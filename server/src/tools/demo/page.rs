@@ -16,9 +16,9 @@ use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
 use super::{HTTP_PORT_OFFSET, NAMES};
-use crate::error::Error;
-use crate::json_bytes;
-use crate::net::browser;
+use crate::base::error::Error;
+use crate::base::json_bytes;
+use crate::base::net::browser;
 use crate::tools::client::{Address, Argv, Client, argv};
 
 /// The distance of the page's port from the client port of node a.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{Findings, NodeReport};
 
-use crate::cold;
+use crate::base::cold;
 
 /// The free-space thresholds, as a fraction of the disk and in bytes.
 const SPACE_WARN: (f64, u64) = (0.15, 4 << 30);

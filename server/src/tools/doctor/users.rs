@@ -10,7 +10,7 @@ fn parse(line: &str) -> (String, String) {
     let mut words = line.split(' ').skip(1);
     let name = words.next().unwrap_or_default().to_owned();
     let (mut passwords, rules): (Vec<&str>, Vec<&str>) = words.partition(|word| word.starts_with('#'));
-    crate::cold::sort(&mut passwords);
+    crate::base::cold::sort(&mut passwords);
     (name, [passwords, rules].concat().join(" "))
 }
 

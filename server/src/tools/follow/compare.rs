@@ -2,13 +2,13 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::cold;
-use crate::error::Error;
-use crate::keyspace::dump::{Contents, Dump};
-use crate::keyspace::rdb;
-use crate::keyspace::stream::EntryId;
-use crate::os::clock::wall_ms;
+use crate::base::cold;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
+use crate::pipeline::group::dump::{Contents, Dump};
 use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, number, text};
+use crate::types::rdb;
+use crate::types::stream::EntryId;
 
 /// The tolerated difference of expiry times. Data expiring this soon may be gone on one side only.
 const TOLERANCE_MS: u64 = 2_000;

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::ByteString;
 
-use crate::command::dispatch::keys_of;
-use crate::error::Error;
-use crate::keyspace::dump::Contents;
-use crate::os::clock::wall_ms;
-use crate::request::arguments::Arguments;
+use crate::base::error::Error;
+use crate::base::os::clock::wall_ms;
+use crate::pipeline::arguments::Arguments;
+use crate::pipeline::dispatch::keys_of;
+use crate::pipeline::group::dump::Contents;
 use crate::tools::client::{Argv, Client, argv, argv_of, bytes, info_field, strings, text};
 use crate::tools::copy::{Outcome, Scan, Selection, ServerSink, Sink, databases, display_key, put_dump};
 use crate::tools::follow::compare::{differing, dump_in, reads_of};

@@ -3,7 +3,7 @@
 //! A comparison takes time, and a write during it makes a key seem to differ. So a key counts as different only if it still is
 //! once the stream has been applied again.
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::tools::copy::ServerSink;
 use crate::tools::follow::mirror::{Keys, Mirror};
 use crate::tools::table::print;

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-use server::command;
-use server::resp::Reply;
+use server::internals;
+use server::internals::resp::Reply;
 
 use super::meter::{Cost, Costs};
 use super::nodes::Nodes;
@@ -95,7 +95,12 @@ impl Subject<'_> {
         if self.cycle != Cycle::Repeat {
             self.attempt(if self.row.name() == "MOVE" { "FLUSHALL" } else { "DEL k d" });
         }
-        Costs::take()
+        let costs = Costs::take();
+        if self.row.name() == "DOT.SET" {
+            // The deletion has displaced its sibling.
+            self.attempt("DOT.FORGET k");
+        }
+        costs
     }
 
     fn live_bytes(&mut self) -> u64 {
@@ -185,9 +190,11 @@ fn fault(row: &Row, cycle: Cycle, life: Life) -> Option<String> {
 
 fn check(life: Life, cycles: &[Cycle]) {
     let mut rows = rows();
-    rows.retain(|row| command::find(row.name().as_bytes()).unwrap().flags.contains(&"write"));
+    rows.retain(|row| internals::find(row.name().as_bytes()).unwrap().flags.contains(&"write"));
     // An upload cannot be repeated.
     rows.retain(|row| row.name() != "DOT.PUSH");
+    // These add to the history, which only the sweep of a real node bounds.
+    rows.retain(|row| !["DOT.RESTORE", "DOT.UNDO"].contains(&row.name()));
     assert!(rows.len() > 120, "{}", rows.len());
     // Its row gives no context.
     let adds_sibling = |row: &Row, cycle| row.name() == "DOT.SET" && cycle == Cycle::Repeat;

@@ -8,12 +8,12 @@ use replica::{
     Action, Actor, Answer, ByteString, Core, Event, Message, Now, PartitionId, Request, RequestId, Settings, TICK_MS,
     View,
 };
-use server::command::{self, Arguments};
-use server::dump::{Contents, Dump};
-use server::gather::Step;
-use server::node::Node;
-use server::resp::Reply;
-use server::session::Session;
+use server::internals::Host;
+use server::internals::Session;
+use server::internals::Step;
+use server::internals::resp::Reply;
+use server::internals::{self, Arguments};
+use server::internals::{Contents, Dump};
 
 use super::meter::{Cost, Costs, Metered, count};
 use crate::cluster::{self, NODE, START_MS, new_incarnation};
@@ -27,7 +27,7 @@ struct Replica {
 
 /// The owners of one partition, the coordinator first.
 pub struct Nodes {
-    node: Arc<Node>,
+    node: Arc<Host>,
     partition: PartitionId,
     replicas: Vec<Replica>,
     in_flight: VecDeque<(usize, Event)>,
@@ -46,7 +46,7 @@ pub struct Nodes {
 impl Nodes {
     pub fn new(size: usize) -> Self {
         let node = NODE.with(Arc::clone);
-        let partition = node.slots.partition_of(b"k");
+        let partition = internals::partition_of(b"k", &node);
         let view_of = |me| cluster::view(me, size, (0..size).map(cluster::id).collect(), BTreeMap::new());
         let (replicas, in_flight, answers) = Default::default();
         let mut nodes = Self {
@@ -98,7 +98,7 @@ impl Nodes {
         disk.checkpoint(core);
         let actor = Actor { node: view.me, incarnation: new_incarnation(1) };
         *core = Self::open(actor, self.partition, disk, &self.node);
-        self.node.forget_documents();
+        internals::forget_documents(&self.node);
         self.announce(Some(actor));
     }
 
@@ -127,7 +127,7 @@ impl Nodes {
         (core.usage().bytes, core.clock(self.partition).unwrap().stretches().count() as u64)
     }
 
-    fn open(actor: Actor, partition: PartitionId, disk: &mut Disk, node: &Arc<Node>) -> Core {
+    fn open(actor: Actor, partition: PartitionId, disk: &mut Disk, node: &Arc<Host>) -> Core {
         let settings = Settings { expiry_grace_ms: cluster::GRACE_MS, ..Settings::default() };
         let mut core = cluster::core(actor, settings, &[partition], disk, node);
         core.set_connection_mask(u64::MAX);
@@ -174,7 +174,7 @@ impl Nodes {
         for action in actions {
             match action {
                 Action::Send(to, message) => {
-                    count(Cost::Sent, postcard::to_allocvec::<Message>(&message).unwrap().len());
+                    count(Cost::Sent, postcard::to_vec::<Message>(&message).unwrap().len());
                     let to = self.replicas.iter().position(|other| other.view.me == to).unwrap();
                     self.in_flight.push_back((to, Event::Peer(me, message)));
                 }
@@ -231,7 +231,7 @@ impl Nodes {
         let mut session = Session::without_connection();
         // It refuses to run without a connection.
         session.id = command.starts_with("DOT.XREAD").into();
-        command::run(&Arguments::kept(&words), &mut session, &self.node)
+        internals::begin(&Arguments::kept(&words), &mut session, &self.node).expanded()
     }
 
     fn reply(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
@@ -246,12 +246,21 @@ impl Nodes {
         self.reply_or_error(self.first_up(), command, None)
     }
 
+    /// `<history>` and `<no history>` stand for changes of a bucket, which these cores cannot decide.
     fn reply_or_error(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
+        if let "<history>" | "<no history>" = command {
+            internals::keep_writes_of(Vec::from_iter((command == "<history>").then(|| b"k".to_vec())), &self.node);
+            return Reply::ok();
+        }
         let mut step = self.begin(command);
         let reply = loop {
-            step = match step {
+            step = match step.expanded() {
                 Step::Reply(reply) => break reply,
                 Step::Ask(requests, finish) => finish(self.ask(through, requests, other_write), &self.node),
+                Step::Compute(work, finish) => {
+                    work();
+                    finish(Vec::new(), &self.node)
+                }
                 _ => panic!("{command} waits"),
             }
         };

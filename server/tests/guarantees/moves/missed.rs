@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use futures_util::FutureExt as _;
-use server::command::Mover;
+use server::internals::Mover;
 
 use super::{Leg, Sender, there_and_back};
 use crate::cluster::{Cluster, START_MS};

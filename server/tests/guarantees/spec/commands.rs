@@ -164,6 +164,11 @@ impl Side<'_> {
         let (of, ttl) = (self.types(from)[0], self.ttl(from));
         let (mut cells, group) = (self.all(from, of).unwrap(), self.names(from, Type::Group));
         cells.iter_mut().filter(|it| it.0 == STATE).for_each(|it| it.1 = self.greatest::<2>(from, of, STATE).join(" "));
+        if of == Type::String
+            && let Some(sketch) = self.merged_sketch(from)
+        {
+            cells[0].1 = sketch;
+        }
         let fields: Vec<_> = cells.iter().map(|(name, _)| (name.clone(), self.field_ttl(from, name))).collect();
         let unread: Vec<String> = self.unread(from).into_iter().map(|fact| fact.name).collect();
         let last = self.progress(from);

@@ -15,7 +15,7 @@ fn is_sketch(key: &str) -> bool {
 
 impl Side<'_> {
     /// The places of the shown type with hidden values. Reads of sets, streams and HyperLogLogs use all values.
-    fn contested(&self, key: &str) -> Vec<(Type, String)> {
+    pub(super) fn contested(&self, key: &str) -> Vec<(Type, String)> {
         let Some(&of) = self.types(key).first() else { return Vec::new() };
         if matches!(of, Type::Set | Type::Stream) || is_sketch(key) {
             return Vec::new();

@@ -48,6 +48,12 @@ impl Side<'_> {
         elements
     }
 
+    /// Returns the sketch that a copy of a key gets, if the key is one.
+    pub(super) fn merged_sketch(&self, key: &str) -> Option<String> {
+        let is_sketch = [ANCHOR, ADDITION].iter().any(|name| !self.cell(key, Type::Group, name).is_empty());
+        is_sketch.then(|| text(&self.elements(key)))
+    }
+
     pub(super) fn sketch(&mut self, words: &[&str]) -> Reply {
         let key = words[1];
         let before = self.elements(key);

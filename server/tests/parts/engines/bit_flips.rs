@@ -8,8 +8,8 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use server::engine::{EVERYTHING, Engine, EngineKind, mend, open};
-use server::error::Error;
+use server::Error;
+use server::internals::engine::{EVERYTHING, Engine, EngineKind, mend, open};
 
 use crate::engines::store::{Records, all, all_back, build, copy, files, folder_in_memory};
 

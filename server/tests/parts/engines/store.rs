@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use server::engine::{Engine, EngineError, EngineKind, KeyRange, Sync, open};
+use server::internals::engine::{Engine, EngineError, EngineKind, KeyRange, Sync, open};
 
 pub(crate) const KINDS: [EngineKind; 3] = [EngineKind::Fjall, EngineKind::Redb, EngineKind::Memory];
 /// Those that have something to tear, and to flip, and after the end of a process.

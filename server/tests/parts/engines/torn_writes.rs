@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use server::engine::{EVERYTHING, EngineKind, Sync, open};
-use server::error::Error;
+use server::Error;
+use server::internals::engine::{EVERYTHING, EngineKind, Sync, open};
 
 use crate::engines::store::{
     Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, log_file, must_open, noise, write,

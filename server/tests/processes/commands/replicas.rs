@@ -31,6 +31,7 @@ fn wait_counts_the_owners_that_hold_the_last_write() {
 fn conditional_quorum_grants_a_lock_only_once_across_a_netsplit() {
     let three = ThreeNodes::start();
     let (mut at_a, mut at_b) = (three.client(0), three.client(1));
+    (0..3).for_each(|at| drop(three.client(at).run("CONFIG SET conditional-quorum 0")));
     at_a.run("DOT.FAULT CUT a");
     at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
     assert_eq!((at_a.run("SET twice x NX"), at_b.run("SET twice y NX")), ("OK".to_owned(), "OK".to_owned()));
@@ -340,6 +341,7 @@ fn dot_resolve_type_keeps_either_of_two_concurrently_written_types() {
 fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
     let three = ThreeNodes::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
+    (0..3).for_each(|at| drop(three.client(at).run("CONFIG SET conditional-quorum 0")));
     for write in ["RPUSH q x y", "EXPIRE q 1000", "SET n v", "SET kept v"] {
         a.run(&format!("DOT.WITH W 3 {write}"));
     }

@@ -66,6 +66,7 @@ fn transaction_of_one_key_scripts_gathers_its_keys_if_it_can_and_runs_in_any_cas
     admin.call(&["SET", "large:value", &"v".repeat(5_000)]);
     assert_split(&mut admin, "large");
 
+    admin.run("CONFIG SET conditional-quorum 0");
     drop((b, c));
     admin.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     // A wait for the other nodes would exceed this.

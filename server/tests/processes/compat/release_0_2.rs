@@ -33,7 +33,7 @@ fn check_both(client: &mut Client) {
 }
 
 /// Runs the device as the release built it, and returns its document.
-fn run_released_device(release: Release, directory: &Path, node: &Process, name: &str) -> client::Value {
+pub(super) fn run_released_device(release: Release, directory: &Path, node: &Process, name: &str) -> client::Value {
     let output = Command::new(release.program("device")).arg(directory).args([&url(node), name]).output();
     serde_json::from_str(&stdout_of(&output.expect("it runs"))).expect("it prints JSON")
 }
@@ -106,7 +106,7 @@ fn archived_data_of_nodes_devices_and_durable_replicas_opens_without_loss() {
 fn data_freshly_written_by_0_2_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
     write_all(Release::V0_2, data.path());
-    keep_data(data.path());
+    keep_data(Release::V0_2, data.path());
     check_all(data.path());
 }
 

@@ -20,21 +20,21 @@ use crate::support::{Process, stdout_of};
 const RELEASE: Release = Release::V0_3;
 
 /// Writes the data of the release before, and a killed node with its device and a cursor of its feed.
-fn write_all(data: &Path) {
-    release_0_2::write_all(RELEASE, data);
-    let mut node = serve(&RELEASE.program("dotted"), &data.join("feeds"), &HTTP);
+pub(super) fn write_all(release: Release, data: &Path) {
+    release_0_2::write_all(release, data);
+    let mut node = serve(&release.program("dotted"), &data.join("feeds"), &HTTP);
     let mut client = node.client();
     client.run("MSET jobs:one 1 jobs:two 2 notes:read v");
     assert!(!client.call_frame(&["DOT.SLOTS", "GATHER", "PREFIX", "jobs:"]).is_error());
     assert_eq!(client.run("DOT.BUCKET SET notes: FEED 3650d"), "OK");
     let listing = client.until("DOT.CHANGES notes: -", |page| page.contains("notes:read"));
     std::fs::write(data.join("cursor"), listing.lines().next().expect("a cursor")).expect("it is written");
-    let mut device = Command::new(RELEASE.program("typed_device"));
+    let mut device = Command::new(release.program("typed_device"));
     stdout_of(&device.arg(data.join("typed")).args([&url(&node), "old"]).output().expect("it runs"));
     node.kill();
 }
 
-fn check_all(data: &Path) {
+pub(super) fn check_all(data: &Path) {
     release_0_2::check_all(data);
     let node = serve(current(), &data.join("feeds"), &HTTP);
     let mut client = node.client();
@@ -63,8 +63,8 @@ fn archived_feeds_slot_rules_and_typed_documents_open_without_loss() {
 #[ignore = "releases: needs their builds"]
 fn data_freshly_written_by_0_3_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
-    write_all(data.path());
-    keep_data(data.path());
+    write_all(RELEASE, data.path());
+    keep_data(RELEASE, data.path());
     check_all(data.path());
 }
 

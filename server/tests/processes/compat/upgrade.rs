@@ -141,9 +141,3 @@ fn cluster_with_a_password_is_closed_to_0_6_once_its_last_node_is_upgraded() {
     assert!(Process::run(stranger).is_err());
     assert_eq!(logged_in(&nodes[2], "app").info("members"), "3");
 }
-
-#[test]
-#[ignore = "releases: needs their builds"]
-fn devices_and_nodes_sync_with_those_of_0_4() {
-    super::release_0_2::check_mixed_sync(Release::V0_4);
-}

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use super::Links;
 use super::process::{Process, dotted};
 use crate::resp_client::TIMEOUT;
 
@@ -72,6 +73,8 @@ pub(crate) fn until_synced(nodes: &[&Process]) {
 pub(crate) struct Restartable {
     pub(crate) nodes: [Process; 3],
     flags: &'static [&'static str],
+    /// The address at which the others reach each node, if that is a relay.
+    relays: Option<[String; 3]>,
     data: tempfile::TempDir,
 }
 
@@ -79,15 +82,47 @@ impl Restartable {
     const NAMES: [&str; 3] = ["a", "b", "c"];
 
     pub(crate) fn start(flags: &'static [&'static str]) -> Self {
-        let data = tempfile::tempdir().expect("a directory");
+        Self::start_at(super::three_free_ports(), &[], flags, None)
+    }
+
+    /// Starts nodes whose links can go silent.
+    pub(crate) fn with_links(flags: &'static [&'static str]) -> (Self, Links) {
+        Self::with_links_in_zones(&[], flags)
+    }
+
+    pub(crate) fn with_links_in_zones(zones: &[&'static str], flags: &'static [&'static str]) -> (Self, Links) {
         let first = super::three_free_ports();
+        let mut links = Links::before([0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at + 10_000)));
+        let cluster = Self::start_at(first, zones, flags, Some(links.addresses.clone()));
+        links.identify(&cluster.nodes);
+        (cluster, links)
+    }
+
+    fn start_at(
+        first: u16,
+        zones: &[&'static str],
+        flags: &'static [&'static str],
+        relays: Option<[String; 3]>,
+    ) -> Self {
+        let data = tempfile::tempdir().expect("a directory");
         let addresses = [0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at));
         let nodes = chained_nodes(data.path(), Self::NAMES, |name| {
             let at = Self::NAMES.iter().position(|it| *it == name).expect("one of the names");
-            [&["--listen", &addresses[at]], flags].concat()
+            let mut all = [&["--listen", &addresses[at]], flags].concat();
+            all.extend(relays.iter().flat_map(|relays| ["--peer-advertise", &relays[at]]));
+            all.extend(zones.get(at).into_iter().flat_map(|zone| ["--zone", zone]));
+            all
         });
         until_synced(&nodes.each_ref());
-        Self { nodes, flags, data }
+        Self { nodes, flags, relays, data }
+    }
+
+    /// Returns the indexes of the nodes in the order of the default slot's preference list, whose first is the coordinator.
+    pub(crate) fn by_rank(&self) -> [usize; 3] {
+        let explained = self.nodes[0].client().run("DOT.EXPLAIN k");
+        let mut ranked = [0, 1, 2];
+        ranked.sort_by_key(|at| explained.lines().position(|line| line == Self::NAMES[*at]).expect("it is an owner"));
+        ranked
     }
 
     pub(crate) fn addresses(&self) -> [String; 3] {
@@ -117,7 +152,8 @@ impl Restartable {
     }
 
     pub(crate) fn resume(&mut self, at: usize) {
-        let own = ["--name", Self::NAMES[at], "--workers", "1", "--listen", &self.nodes[at].address];
+        let mut own = vec!["--name", Self::NAMES[at], "--workers", "1", "--listen", &self.nodes[at].address];
+        own.extend(self.relays.iter().flat_map(|relays| ["--peer-advertise", &relays[at]]));
         self.nodes[at] = Process::serve(&self.data_of(at), &[&own, self.flags].concat());
     }
 

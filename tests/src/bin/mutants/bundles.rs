@@ -27,8 +27,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a write whose coordinator has failed waits for a lost delta",
         file: "replica/src/core/coordinate/write/acks.rs",
-        guard: "if !is_orphaned {",
-        replacement: "if true || !is_orphaned {",
+        guard: "if !is_orphaned &&",
+        replacement: "if true || !is_orphaned &&",
         args: NODES,
     },
     Mutant {

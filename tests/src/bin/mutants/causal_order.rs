@@ -98,8 +98,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a copy is read during an atomic apply",
         file: "replica/src/core/coordinate/pipeline/start.rs",
-        guard: "&& !is_monitoring",
-        replacement: "&& is_monitoring",
+        guard: "atomically(partition) && !is_monitoring",
+        replacement: "atomically(partition) && is_monitoring",
         args: NODES,
     },
     Mutant {
@@ -279,7 +279,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "the keys of a command are separate requests",
-        file: "server/src/command/one_state.rs",
+        file: "server/src/pipeline/requests/joined.rs",
         guard: "requests.len() > 1 || at_coordinators",
         replacement: "false",
         args: GUARANTEES,

@@ -131,7 +131,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a paused owner keeps its grants",
         file: CORE,
-        guard: "self.coordinator.note_pause(gap_ms);",
+        guard: "self.coordinator().note_pause(gap_ms, now.mono_ms);",
         replacement: "",
         args: NODES,
     },
@@ -201,7 +201,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a cancelled attempt is executed",
         file: START,
-        guard: "self.is_cancelled(next.caller.origin())",
+        guard: "self.is_cancelled(origin)",
         replacement: "false",
         args: NODES,
     },

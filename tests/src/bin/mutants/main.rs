@@ -8,7 +8,9 @@
 mod bundles;
 mod causal_order;
 mod cleanup;
+mod decisions;
 mod handover;
+mod history;
 mod pipelines;
 mod routes;
 mod rules;
@@ -37,7 +39,6 @@ const THREE: &[&str] = &["--nodes", "3"];
 const FIVE: &[&str] = &["--nodes", "5"];
 const JOIN: &[&str] = &["--join"];
 const COPIES: &[&str] = &["--copies"];
-const UPGRADES: &[&str] = &["--nodes", "5", "--zones", "2", "--upgrades", "--calm", "60"];
 const LIMITS: &[&str] = &["--limits", "--calm", "30"];
 const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
@@ -48,7 +49,7 @@ const REGRESSIONS: &[&str] = &["test", "-p", "replica", "--features", "world", "
 const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
 const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 
-/// The guards that the invariants in `docs/internals/architecture.md` rest on.
+/// The guards that the invariants in `docs/internals/replication.md` rest on.
 const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "the reply to a direct command does not wait for its flush",
@@ -359,13 +360,6 @@ const MUTANTS: &[Mutant] = &[
         args: LIBRARY,
     },
     Mutant {
-        name: "a node is sent what its release does not know",
-        file: "replica/src/capabilities.rs",
-        guard: "if !theirs.has(Capabilities::ZONES)",
-        replacement: "if false",
-        args: UPGRADES,
-    },
-    Mutant {
         name: "siblings may grow beyond what a message carries",
         file: "replica/src/partition/write/execute.rs",
         guard: "if (kept_bytes + new_bytes) as u64 > self.limits.cell_bytes {",
@@ -413,6 +407,8 @@ fn all() -> impl Iterator<Item = &'static Mutant> {
         pipelines::RULES,
         routes::RULES,
         terms::RULES,
+        decisions::RULES,
+        history::RULES,
     ]
     .into_iter()
     .flatten()

@@ -46,7 +46,7 @@ pub(super) const RULES: &[Mutant] = &[
     DIRECT,
     Mutant {
         name: "route: a direct read ignores the selected database",
-        file: "server/src/command/direct.rs",
+        file: "server/src/pipeline/requests/reads.rs",
         guard: "found = Some(read(keys)?);",
         replacement: "keys.select(None); found = Some(read(keys)?);",
         args: ROUTES,

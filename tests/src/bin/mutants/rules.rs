@@ -84,7 +84,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a group skips late entries",
-        file: "server/src/keyspace/stream/progress.rs",
+        file: "server/src/types/stream/progress.rs",
         guard: "id <= self.last && is_seen &&",
         replacement: "id <= self.last && (is_seen || true) &&",
         args: GUARANTEES,

@@ -7,12 +7,13 @@ use causal::{ActorId, CausalContext};
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::Device;
 use crate::hub::device::link::{Link, Rebasing};
-use crate::hub::message::{Change, Up, Version};
+use crate::hub::message::{Up, Version};
 use crate::hub::metadata::DeviceMetadata;
 use crate::hub::problem::Problem;
 use crate::hub::rebase::{Exceptions, Ours, Rebased};
 use crate::kernel::renaming::{FIRST_DERIVED, FIRST_MIGRATED};
 use crate::kernel::twins::held;
+use crate::sync::history::History;
 use crate::{Delta, Patch, State, Storage, SyncError};
 
 impl<C: Synced> Link<C> {
@@ -81,29 +82,21 @@ impl<T: Storage, C: Content> Device<T, C> {
         })
     }
 
-    /// Returns the unconfirmed changes that the history still has.
-    pub(super) fn unsent_changes(&self) -> Vec<&Change> {
-        let recent = &self.durable.unflushed_history().recent;
-        let own = recent.iter().filter(|change| self.is_own(&change.actor));
-        let confirmed_count = own.clone().count().saturating_sub(self.unsent() as usize);
-        own.skip(confirmed_count).collect()
-    }
-
     /// Takes the node's state, and writes what only this device has on top of it as a new actor.
     pub(super) fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
         let actor = self.durable.new_actor().map_err(SyncError::from)?;
         let rebased = if self.has_unwanted_changes(&version, link) {
             // The device has no edit to keep.
-            Rebased::unchanged(theirs, version.clone())
+            Rebased::unchanged(theirs, History::new(version.clone(), Vec::new()))
         } else {
-            self.ours(Exceptions::default()).onto(theirs, version.clone(), actor)
+            self.ours().onto(theirs, version.clone(), actor)
         };
         self.continue_with(rebased, actor, self.metadata.clone(), &version, link)
     }
 
-    pub(super) fn ours(&self, exceptions: Exceptions) -> Ours<'_, C> {
+    pub(super) fn ours(&self) -> Ours<'_, C> {
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());
-        Ours { state, history, unsent: self.unsent_changes(), replaced: &[], exceptions }
+        Ours { state, history, unsent: self.unsent_changes(), replaced: &[], exceptions: Exceptions::default() }
     }
 
     /// Stores the result of a rebase onto the node's `version`, together with the metadata.
@@ -116,8 +109,7 @@ impl<T: Storage, C: Content> Device<T, C> {
         link: &mut Link<C>,
     ) -> Result<(), Problem> {
         let metadata = DeviceMetadata { confirmed: 0, ..metadata };
-        self.replace(rebased.state, rebased.version, actor, metadata, false).map_err(SyncError::from)?;
-        *self.durable.findings() = rebased.findings;
+        self.replace(rebased, actor, metadata, false).map_err(SyncError::from)?;
         self.confirmed = self.count_own(version);
 
         // The subscription has started over, so the node will say again what it holds.

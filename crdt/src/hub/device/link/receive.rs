@@ -4,6 +4,7 @@ use causal::ActorId;
 
 use crate::bytes::defaults;
 use crate::hub::content::{Content, Synced};
+use crate::hub::device::link::refusal::Pending;
 use crate::hub::device::link::{Link, Rebasing};
 use crate::hub::device::{Device, Peer};
 use crate::hub::message::{Change, Down, Lives, Refusal, Up, Version};
@@ -30,16 +31,17 @@ impl<T: Storage, C: Content> Device<T, C> {
         if let Some(stored) = &link.stored
             && link.rebase != Rebasing::Waiting
         {
-            let settled = if self.withholds_changes(&link) { self.version() } else { stored };
+            let settled = if self.withholds_changes(&link) && link.refusal.is_none() { self.version() } else { stored };
             self.confirmed = self.count_own(settled);
         }
+        self.trim_history();
         self.check_type(&mut link);
         self.save_metadata();
         self.link = Some(link);
     }
 
     /// Begins a rebase if that can solve a problem. Otherwise the link fails, and keeps its first problem.
-    fn handle_problem(&self, problem: Problem, link: &mut Link<C>) {
+    fn handle_problem(&mut self, problem: Problem, link: &mut Link<C>) {
         match (problem.kind, link.rebase) {
             (ProblemKind::ActorReused, Rebasing::No) => link.begin_rebase(),
             // These concern the replica that the rebase is about to replace.
@@ -48,6 +50,16 @@ impl<T: Storage, C: Content> Device<T, C> {
             (ProblemKind::Forbidden, _) if link.is_waiting && self.has_no_unsent_edit() => {
                 link.is_waiting = false;
                 link.is_read_only = true;
+                link.refusal = Refusal::reason_in(&problem).is_some().then_some(problem);
+            }
+            (ProblemKind::Forbidden, Rebasing::No) if link.is_waiting && self.may_cancel_out() => {
+                link.pending = Some(Pending::Comparison(problem));
+                link.begin_rebase();
+            }
+            // A node of 0.6.0 knows no runs, and takes their sum.
+            (ProblemKind::Invalid, _) if link.is_waiting && link.upload.has_runs => {
+                self.prefers_patch = true;
+                link.is_waiting = false;
             }
             _ => {
                 link.problem.get_or_insert(problem);
@@ -93,14 +105,14 @@ impl<T: Storage, C: Content> Device<T, C> {
             Down::Have(version) => self.confirm(&version, link)?,
             Down::Done(version) => {
                 link.is_waiting = false;
+                link.window = link.window.map(|edits| edits.saturating_mul(2));
                 self.confirm(&version, link)?;
             }
-            Down::Refused(refusal) => self.note_refusal(refusal, link)?,
             Down::Problem(problem) => {
                 if let Some(reason) = Refusal::reason_in(&problem)
                     && !self.has_no_unsent_edit()
                 {
-                    return self.note_first_refusal(reason, link);
+                    return self.note_refusal(reason, link);
                 }
                 if problem.kind == ProblemKind::TooLarge {
                     self.backoff.note_refusal(&problem);
@@ -121,29 +133,26 @@ impl<T: Storage, C: Content> Device<T, C> {
             }
             Down::Deleted => self.end_deleted(link),
             Down::Presence(id, user, state) => link.update_peer(id, user, state),
-            Down::Unclaimed => {}
+            Down::Unclaimed | Down::Refused(_) => {}
         }
         Ok(())
     }
 
-    /// Asks the node once to delete the document that it has opened, if there is one.
+    /// Notes the document that the node has opened as the one to delete, if there is one.
     fn request_deletion(&mut self, lives: Lives, link: &mut Link<C>) {
         if lives.is_empty() {
             self.end_deleted(link);
             return;
         }
-        // The lives are stored before the deletion leaves, so that a repetition cannot remove a later document.
         self.metadata.lives = lives;
-        if !link.is_waiting {
-            link.is_waiting = true;
-            link.outbox.push(Up::Delete.to_bytes());
-        }
+        link.may_delete = true;
     }
 
     /// Records that the document is deleted, and forgets what the node had of it.
     fn end_deleted(&mut self, link: &mut Link<C>) {
         self.metadata.is_deleted = true;
         self.metadata.is_deleting = false;
+        link.may_delete = false;
         link.stored = None;
         link.is_waiting = false;
         link.expected = self.version().clone();
@@ -196,20 +205,31 @@ impl<T: Storage, C: Content> Device<T, C> {
     fn merge_patch(&mut self, version: Version, patch: Patch<C>, link: &mut Link<C>) -> Result<(), Problem> {
         if link.rebase == Rebasing::Waiting {
             // A patch that is not the whole document answers a request from before the restart.
-            match link.refusals.pending.take() {
-                Some(refusal) => self.withdraw(refusal, patch, version, link)?,
-                None => {
-                    if let Some(theirs) = patch.into_state() {
-                        self.rebase(theirs, version, link)?;
-                    }
-                }
+            let Some(theirs) = patch.clone().into_state() else { return Ok(()) };
+            match link.pending.take() {
+                Some(pending) => self.settle(pending, (theirs, patch), version, link)?,
+                None => self.rebase(theirs, version, link)?,
             }
         } else if self.would_lose_anchors(&patch) {
             link.begin_rebase();
+        } else if let Some(run) = self.run_in(&version, &patch) {
+            self.durable.merge_update(Update::Change(run, patch.delta))?;
         } else {
             self.durable.merge_update(Update::Patch(version, patch))?;
         }
         Ok(())
+    }
+
+    /// Returns the sum of one actor's changes as a run. The history keeps that, so that a migration can run again on it.
+    fn run_in(&self, heads: &Version, patch: &Patch<C>) -> Option<Change> {
+        if !patch.is_sum() || heads.actors().count() != 1 {
+            return None;
+        }
+        let actor = heads.actors().next()?;
+        let head = heads.of(actor);
+        let mut run = self.durable.unflushed_history().next(actor, head.at_ms, patch.delta.to_bytes());
+        run.end_of_run = Some(head);
+        (run.after.count < head.count).then_some(run)
     }
 }
 

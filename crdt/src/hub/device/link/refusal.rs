@@ -1,95 +1,62 @@
 //! Takes back the edits that the bucket's function has refused.
 //!
-//! 1. The first refusal is the problem `forbidden`, as for a device of an earlier release. The device asks for more, and uploads the
-//!    sum of its edits. That may well be accepted: the user may have corrected the refused value already.
-//! 2. The node names the refused places, and the device asks for the whole document.
-//! 3. It rebases, without its edits at those places. One write stores the result and lists what was taken back, so a crash loses
-//!    and doubles nothing.
-//! 4. It uploads the rest, which the function checks again.
+//! 1. The node checks the edits of an upload one by one, and stores none if it refuses one. So the device halves its uploads, until a
+//!    single edit is refused.
+//! 2. It asks for the whole document, and [withdraws](crate::hub::withdrawal) that edit. One write stores the result and lists what was
+//!    taken back, so a crash loses and doubles nothing.
+//! 3. It uploads the edits that it has kept, as the changes of a new actor.
 
-use causal::{ActorId, CausalContext};
+use causal::ActorId;
 
-use crate::bytes::units::migrated_runs;
-use crate::durable::migration::has_run;
 use crate::durable::minter;
 use crate::hub::content::{Content, Synced};
 use crate::hub::device::Device;
 use crate::hub::device::link::{Link, Rebasing};
-use crate::hub::message::{Refusal, Up, Version};
-use crate::hub::problem::Problem;
-use crate::hub::rebase::{Exceptions, Rebased};
+use crate::hub::message::{Change, Version};
+use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::rebase::Rebased;
 use crate::hub::rejected::{RejectedChange, RejectedEdit};
-use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
-use crate::kernel::repair;
-use crate::kernel::runs::collect;
-use crate::kernel::twins::held;
-use crate::sync::history::{History, Update};
-use crate::types::json::withdrawal::Withdrawal;
-use crate::{Delta, Error, Patch, Replica, State, Storage, SyncError, Syncable as _};
+use crate::hub::withdrawal::{Replayable as _, Unsent, Withdrawal, describe_all};
+use crate::sync::history::{Advance, History, Source, Update};
+use crate::{Delta, Patch, Replica, State, Storage, SyncError, Syncable as _};
 
-type Dots = CausalContext<ActorId>;
-
-/// After this many equal refusals the device takes back all its edits, so that it cannot be refused for ever.
-const MAX_REPEATS: u8 = 3;
-
-/// The refusals of one connection.
-#[derive(Default)]
-pub(super) struct Refusals {
-    /// Whether the node has been asked to name the refused places.
-    pub(super) are_wanted: bool,
-    /// The dots that the device had at its last upload. The node has judged no later one.
-    pub(super) uploaded: Dots,
-    /// The refusal for which the device awaits the whole document.
-    pub(super) pending: Option<Refusal>,
-    /// The places of the last refusal, and how often they have been refused since the user's last edit.
-    last: (Vec<repair::Address<ActorId>>, u8),
-}
-
-impl Refusals {
-    /// Counts a refusal, and returns whether it has come so often that taking back only its places seems not to help.
-    fn is_repeated(&mut self, refusal: &Refusal) -> bool {
-        if self.last.0 != refusal.places {
-            self.last = (refusal.places.clone(), 0);
-        }
-        self.last.1 = self.last.1.saturating_add(1);
-        self.last.1 > MAX_REPEATS
-    }
+/// The reason for which a device awaits the whole document.
+pub(super) enum Pending {
+    /// The check has refused the changes up to these heads, for this reason.
+    Withdrawal(Version, String),
+    /// The token does not allow its edits, as this problem says, but they may cancel each other.
+    Comparison(Problem),
 }
 
 impl<C: Synced> Link<C> {
-    pub(in crate::hub::device) fn note_edit(&mut self) {
-        self.refusals.last.1 = 0;
+    /// Lets the next poll upload again, if the token has not allowed the last upload.
+    pub(in crate::hub::device) fn try_forbidden_again(&mut self) {
+        if self.stored.is_some() && self.problem.take_if(|it| it.kind == ProblemKind::Forbidden).is_some() {
+            self.is_waiting = false;
+        }
     }
 }
 
+fn at_node<C: Synced>(state: &State<C>) -> State<C::AtNode> {
+    State::from_parts(state.at_node(), state.context().clone())
+}
+
 impl<T: Storage, C: Content> Device<T, C> {
-    /// Takes a refusal that names no places.
-    pub(super) fn note_first_refusal(&mut self, reason: &str, link: &mut Link<C>) -> Result<(), Problem> {
+    pub(super) fn note_refusal(&mut self, reason: &str, link: &mut Link<C>) -> Result<(), Problem> {
         if self.metadata.is_deleting {
             return self.cancel_deletion(reason, link);
-        }
-        link.refusals.are_wanted = true;
-        link.outbox.push(Up::WantRefusals.to_bytes());
-        link.is_waiting = false;
-        self.prefers_patch = true;
-        Ok(())
-    }
-
-    pub(super) fn note_refusal(&mut self, refusal: Refusal, link: &mut Link<C>) -> Result<(), Problem> {
-        if self.has_no_unsent_edit() {
-            return Err(refusal.to_problem());
         }
         // The rebase that is under way will change the upload.
         if link.rebase == Rebasing::Waiting {
             return Ok(());
         }
-        // Later edits were uploaded one by one, so one of them may correct the refused one.
-        if !std::mem::replace(&mut self.prefers_patch, true) {
+        link.window = Some((link.upload.edits / 2).max(1));
+        if link.upload.edits > 1 {
             link.is_waiting = false;
-            return Ok(());
+        } else {
+            link.pending = Some(Pending::Withdrawal(link.upload.heads.clone(), reason.to_owned()));
+            link.begin_rebase();
         }
-        link.refusals.pending = Some(refusal);
-        link.begin_rebase();
         Ok(())
     }
 
@@ -103,135 +70,91 @@ impl<T: Storage, C: Content> Device<T, C> {
         Ok(())
     }
 
-    /// Takes back the refused edits, if the patch is the whole document.
-    pub(super) fn withdraw(
+    /// Returns whether the last unsent edit is an undo, and the device has not compared its copy with the node's since.
+    pub(super) fn may_cancel_out(&self) -> bool {
+        let last = self.unsent_changes().into_iter().rfind(|change| change.source != Source::Repair);
+        last.is_some_and(|change| change.source == Source::Undo) && self.uncancelled != self.count_own(self.version())
+    }
+
+    /// Acts on the whole document, which has come as this state and patch.
+    pub(super) fn settle(
         &mut self,
-        refusal: Refusal,
-        patch: Patch<C>,
+        pending: Pending,
+        (theirs, patch): (State<C>, Patch<C>),
         version: Version,
         link: &mut Link<C>,
     ) -> Result<(), Problem> {
-        let Some(theirs) = patch.clone().into_state() else {
-            link.refusals.pending = Some(refusal);
-            return Ok(());
-        };
-        // The plan compares two states that differ only in the device's edits. After a plain rebase, the node refuses them again.
-        let is_forked = !self.ours(Exceptions::default()).forks(&theirs, &version).is_empty();
-        if is_forked || self.would_lose_anchors(&patch) {
+        // The edits must fit the node's state. After a plain rebase, the node refuses them again.
+        if !self.ours().forks(&theirs, &version).is_empty() || self.would_lose_anchors(&patch) {
             return self.rebase(theirs, version, link);
         }
         self.durable.merge_update(Update::Patch(version.clone(), patch))?;
-        self.repair(true).map_err(SyncError::from)?;
-
+        link.stored = None;
+        link.is_waiting = false;
+        link.rebase = Rebasing::No;
+        link.expected = self.version().clone();
         // The node has lost edits of others, so the next upload is a refill.
-        let has_lost = !self.version().beyond(&version).actors().all(|actor| self.is_own(actor));
-        let plan = if has_lost { None } else { self.plan_withdrawal(&refusal, &theirs, &mut link.refusals) };
-        let Some(plan) = plan else {
-            link.stored = None;
-            link.is_waiting = false;
-            link.rebase = Rebasing::No;
-            link.expected = self.version().clone();
+        if !self.version().beyond(&version).actors().all(|actor| self.is_own(actor)) {
             return Ok(());
-        };
+        }
+
         let actor = self.durable.new_actor().map_err(SyncError::from)?;
         let mut metadata = self.metadata.clone();
+        let rebased = match pending {
+            // Another node may have accepted them meanwhile.
+            Pending::Withdrawal(refused, _) if refused.beyond(&version).is_empty() => return Ok(()),
+            Pending::Withdrawal(refused, reason) => {
+                let (rebased, changes) = self.withdraw(&refused, theirs, &version, actor);
+                if !changes.is_empty() {
+                    metadata.add_refused(RejectedEdit::refused(actor, &reason, changes));
+                }
+                rebased
+            }
+            Pending::Comparison(problem) if self.durable.state().at_node().shown() != theirs.at_node().shown() => {
+                self.uncancelled = self.count_own(self.version());
+                return Err(problem);
+            }
+            Pending::Comparison(_) => Rebased::unchanged(theirs, History::new(version.clone(), Vec::new())),
+        };
         metadata.withdrawals += 1;
-        if !plan.changes.is_empty() {
-            metadata.add_refused(RejectedEdit::refused(actor, &refusal.reason, plan.changes.clone()));
-        }
-        let rebased = self.rebase_without(plan, theirs, version.clone(), actor).map_err(SyncError::from)?;
         self.continue_with(rebased, actor, metadata, &version, link)?;
-        // The rest of the edits may be refused too.
+        // The rest of the edits may be refused too, and can go one by one.
         link.rebase = Rebasing::No;
+        self.prefers_patch = false;
         Ok(())
     }
 
-    /// Returns `None` if the device should upload again first.
-    fn plan_withdrawal(&self, refusal: &Refusal, theirs: &State<C>, refusals: &mut Refusals) -> Option<Withdrawal> {
-        let ours = self.durable.state();
-        let news = ours.context().minus(theirs.context());
-        let is_whole = refusals.is_repeated(refusal) || refusal.places.iter().any(Vec::is_empty);
-        let mut plan = if is_whole { None } else { C::withdrawal(ours, theirs, &refusal.places) };
-        if let Some(partial) = &plan {
-            // The edit may have followed a move since.
-            if partial.dropped.is_empty() && partial.kept.is_empty() && partial.corrections.is_empty() {
-                return None;
-            }
-            // Half a migration would count as a whole one, on all devices.
-            let migrated = self.dots_of_unsent_runs(&news);
-            let may_be_of_migration = partial.dropped.is_empty() || !partial.dropped.intersection(&migrated).is_empty();
-            if may_be_of_migration && !migrated.is_empty() {
-                plan = None;
-            }
-        }
-        let plan = plan.unwrap_or_else(|| self.withdrawal_of_all(theirs, news));
-        // The user may have corrected the value while the refusal was on its way.
-        let unjudged = plan.dropped.minus(&refusals.uploaded);
-        (from_counter(&unjudged, FIRST_DERIVED) == unjudged).then_some(plan)
-    }
-
-    /// Returns those of the device's new dots that migrations have written, with the moves that are part of their runs.
-    fn dots_of_unsent_runs(&self, news: &Dots) -> Dots {
-        let mut dots = collect(|visit| migrated_runs(news).for_each(|(actor, run)| visit(actor, run)));
-        for change in self.unsent_changes() {
-            let delta = Delta::<C>::from_own_bytes(&change.delta).unwrap_or_default();
-            if has_run(delta.context()) {
-                dots.union(&delta.context().intersection(news));
-            }
-        }
-        dots
-    }
-
-    fn withdrawal_of_all(&self, theirs: &State<C>, news: Dots) -> Withdrawal {
-        let ours = self.durable.state();
-        let whole =
-            || vec![RejectedChange { path: Vec::new(), old: Some(C::to_json(theirs)), new: Some(C::to_json(ours)) }];
-        let changes = C::describe_unsent(ours, theirs).unwrap_or_else(whole);
-        Withdrawal { dropped: news, kept: theirs.dots(), corrections: Vec::new(), changes }
-    }
-
-    fn rebase_without(
+    /// Returns the node's state with the edits that are kept, as changes of `actor`, and what the others had changed.
+    fn withdraw(
         &self,
-        plan: Withdrawal,
+        refused: &Version,
         theirs: State<C>,
-        version: Version,
+        version: &Version,
         actor: ActorId,
-    ) -> Result<Rebased<C>, Error<ActorId>> {
-        let Withdrawal { mut dropped, kept, corrections, .. } = plan;
-        let is_new_document = version.is_empty();
-        let forgotten = from_counter(&dropped, FIRST_DERIVED);
-        dropped.union(&dots_of_former_actors(self.durable.state()));
-        let mut rebased = self.ours(Exceptions { dropped, forgotten, kept }).onto(theirs, version, actor);
-        // The device has merged and repaired this state already. A repair would take the withdrawn removals for new ones.
-        rebased.findings = repair::Findings::default();
-        // Even the upload of nothing would create the document.
-        if is_new_document && rebased.state.is_bottom() {
-            return Ok(Rebased::unchanged(State::new(), Version::default()));
-        }
-        if corrections.is_empty() {
-            return Ok(rebased);
-        }
-        let rename = |link: &repair::Link<ActorId>| match (link, &rebased.names) {
-            (repair::Link::Item(id), Some(names)) => repair::Link::Item(names.new_name(id).unwrap_or(*id)),
-            _ => link.clone(),
+    ) -> (Rebased<C>, Vec<RejectedChange>) {
+        let mut history = History::new(version.clone(), Vec::new());
+        history.limit_bytes = usize::MAX;
+        let Some(unsent) = self.durable.unflushed_history().missing(version) else {
+            // Only their sum is known.
+            let changes = describe_all(&at_node(self.durable.state()), &at_node(&theirs));
+            return (Rebased::unchanged(theirs, history), changes);
         };
-        let mut replica = Replica::recover(rebased.state.clone(), minter(actor, &rebased.state))?;
-        let delta = replica.edit(|root| {
-            corrections.iter().try_for_each(|(place, value)| {
-                C::correct(root, &place.iter().map(rename).collect::<Vec<_>>(), value.as_ref())
-            })
-        })?;
-        let change = History::new(rebased.version.clone(), Vec::new()).next(&actor, 0, delta.to_bytes());
-        rebased.version.raise(&actor, change.head());
-        rebased.state = replica.state().clone();
-        Ok(rebased)
+        let edits = unsent.iter().map(|change| Unsent {
+            delta: Delta::from_own_bytes(&change.delta).unwrap_or_default(),
+            source: change.source,
+            is_refused: change.after.count < refused.of(&change.actor).count,
+        });
+        let (withdrawal, kept) = Withdrawal::of(&at_node(&theirs), edits.collect());
+        let minter = minter(actor, &theirs);
+        let mut replica = Replica::recover(theirs, minter).unwrap_or_else(|_| unreachable!("the actor is new"));
+        for (change, kept) in unsent.into_iter().zip(kept) {
+            let Some(kept) = kept.filter(|kept| !kept.is_empty()) else { continue };
+            let mut kept: Change = history.next(&actor, change.at_ms(), kept.to_bytes());
+            kept.source = change.source;
+            replica.take_checked(&Delta::from_own_bytes(&kept.delta).unwrap_or_default());
+            history.record(Advance::Change(kept));
+        }
+        let rebased = Rebased { state: replica.state().clone(), history, findings: replica.findings };
+        (rebased, withdrawal.describe())
     }
-}
-
-/// Returns the dots of the actors that hold nothing, such as those of earlier rebases. New names for them would double the number of
-/// dots with each refusal.
-fn dots_of_former_actors<C: Synced>(state: &State<C>) -> Dots {
-    let held = held(&**state);
-    let runs = state.context().runs().filter(|(actor, _)| held.of(actor).is_none());
-    collect(|visit| runs.for_each(|(actor, run)| visit(actor, run)))
 }

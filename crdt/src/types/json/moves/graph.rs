@@ -178,23 +178,6 @@ impl<'j, A: Actor> Moves<'j, A> {
         Some(moves.find(|it| it.carried.contains(id) && !it.has_come_back).unwrap_or(latest))
     }
 
-    /// Returns the places that the value with these dots has been at since it was at the first. Unlike [`Self::trail`], it
-    /// follows a value that has left a member too.
-    #[cfg(feature = "hub")]
-    pub(crate) fn trail_of_value(&self, start: &[Link<A>], mut dots: Dots<A>) -> Vec<Address<A>> {
-        let mut trail = vec![start.to_vec()];
-        // The notes of a faulty writer may form a cycle.
-        for _ in 0..self.all.len() {
-            let address = &trail[trail.len() - 1];
-            let carriers = self.around(address).into_iter().filter(|it| overlaps(&it.carried, &dots));
-            let Some(next) = carriers.max_by_key(|it| (it.source.len(), it.stamp().order())) else { break };
-            let Some(image) = self.image(address, next) else { break };
-            dots = self.trace(next, &dots);
-            trail.push(image);
-        }
-        trail
-    }
-
     /// Returns a place, and all that it has become since. The last is where it is now.
     pub(super) fn trail(&self, start: &[Link<A>]) -> Vec<Address<A>> {
         let mut trail = vec![start.to_vec()];

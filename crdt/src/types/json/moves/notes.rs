@@ -154,7 +154,7 @@ pub(crate) enum Motive {
 pub(crate) struct Arrival<A> {
     pub(crate) stamp: Stamp<A>,
     pub(crate) motive: Motive,
-    /// The ids of the lost moves that its author had seen.
+    /// The ids of the lost moves that its author had seen. A rescue settles none, and has the id of the removed element here.
     pub(crate) settles: CausalContext<A>,
 }
 
@@ -205,6 +205,18 @@ impl<A: Actor> Json<A> {
             arrivals.push((dot, Arrival { stamp: Stamp::of(&note), motive, settles: note.other }));
         }
         arrivals
+    }
+
+    /// Returns the ids of the rescue that has made this element, and of the removed element that it stands for.
+    pub(crate) fn rescue(&self) -> Option<(Dot<A>, Dot<A>)> {
+        for (_, arrival) in self.arrivals() {
+            if arrival.motive == Motive::Rescue
+                && let Some(removed) = arrival.settles.dots().next()
+            {
+                return Some((arrival.stamp.id, removed));
+            }
+        }
+        None
     }
 
     pub(crate) fn lost_moves(&self) -> Vec<(&Dot<A>, LostMove<A>)> {
@@ -262,5 +274,25 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(crate) fn inherit_rank(&mut self, rank: Rank) -> Result<(), Error<A>> {
         let Some(note) = self.new_note(Kind::Followed)? else { return Ok(()) };
         self.put_note(&Note { at: Hlc(rank.0), key: NO_MOVE, ..note })
+    }
+}
+
+#[cfg(all(feature = "hub", any(unix, windows)))]
+impl<A: Actor> Json<A> {
+    /// Returns the dots that a delta removes only to write them elsewhere, if it is a move or a repair of one. O(n).
+    pub(crate) fn moved_dots(&self) -> Option<CausalContext<A>> {
+        let mut moved: Option<CausalContext<A>> = None;
+        self.each_open_place(&mut |address, place, _| {
+            for (_, note) in place.departures() {
+                let moved = moved.get_or_insert_default();
+                moved.union(&note.taken.minus(&note.erased));
+                if let Some(crate::kernel::repair::Link::Item(id)) = address.last() {
+                    moved.insert(id.clone());
+                }
+            }
+            place.shifted().iter().for_each(|note| moved.get_or_insert_default().union(&note.replaced));
+            place.reinsertions().iter().for_each(|note| moved.get_or_insert_default().union(&note.replaced));
+        });
+        moved
     }
 }

@@ -373,7 +373,7 @@ impl<A: Actor> Moves<'_, A> {
                 && !self.state.is_in_removed_record(address, journal)
             {
                 let parcel = root.take_dropped(address, removed, Motive::Rescue)?;
-                root.arrive_hidden(address, &parcel)?;
+                root.arrive_hidden(address, parcel)?;
                 is_changed = true;
             }
         }

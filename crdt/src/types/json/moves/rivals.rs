@@ -152,7 +152,9 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         redirected.note.takes_all = true;
-        cargo
+        // If the copy has moved on, the edits left here follow later. Their anchors must arrive first, or would become tombstones.
+        let has_moved_on = self.around(&redirected.source).iter().any(|it| it.has_vacated);
+        if has_moved_on { Dots::new() } else { cargo }
     }
 
     /// Returns those of some dots of a value that are gone, and have not moved on.

@@ -1,6 +1,7 @@
 //! Devices make allowed and forbidden edits, while messages are lost, rights change, and devices and the node restart.
 //!
-//! The node never holds a forbidden value. Every allowed edit arrives exactly once, and every forbidden one is listed.
+//! The node never holds a forbidden value, nor any part of an edit that has one. Every allowed edit arrives exactly once, and every
+//! forbidden one is listed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,22 +18,7 @@ fn check(review: &Review) -> Option<Vec<u8>> {
             it["path"][2] == "id" && it.get("new").is_none() && it["moved"] != true && it["hidden"] != true;
         removes_card || it["new"].to_string().contains('X') || it["path"][0] == "locked" || it["path"][0] == "vault"
     };
-    let index = changes.iter().position(is_refused)?;
-    let path = &changes[index]["path"];
-    if path[2] != "title" {
-        return Some(review.refuse(&[Target::Change(index)], "no"));
-    }
-    // A new card is refused whole.
-    let at_card =
-        (0..changes.len()).filter(|&at| changes[at]["path"][0] == path[0] && changes[at]["path"][1] == path[1]);
-    let (written, left): (Vec<usize>, Vec<usize>) = at_card.partition(|&at| changes[at].get("new").is_some());
-    if left.is_empty() {
-        let pointer = format!("/{}/{}", path[0].as_str()?, path[1]);
-        return Some(review.refuse(&[Target::Pointer(&pointer)], "no"));
-    }
-    // A pointer would also refuse the move of the card that had this index.
-    let targets: Vec<Target<'_>> = written.into_iter().map(Target::Change).collect();
-    Some(review.refuse(&targets, "no"))
+    changes.iter().any(is_refused).then(|| review.refuse(&[], "no"))
 }
 
 fn locked() -> Value {
@@ -79,7 +65,7 @@ fn edit(device: &mut Phone, user: usize, step: usize, random: &mut fastrand::Rng
     let id = random.u64(..CARDS);
     let card = find_card(&value, id);
     let (allowed, forbidden) = (format!("<{user}v{step}>"), format!("<{user}X{step}>"));
-    let kind = random.u8(..15);
+    let kind = random.u8(..17);
     match (kind, &card) {
         (0, _) => {
             device.edit(|root| root.key("count").add(1 + step as i64)).unwrap();
@@ -120,6 +106,18 @@ fn edit(device: &mut Phone, user: usize, step: usize, random: &mut fastrand::Rng
             device.edit(|root| root.remove_at(&path(card))).unwrap();
             expected.removed.push((user, id));
         }
+        (15 | 16, Some(card)) => {
+            let part = format!("<{user}part{step}>");
+            let edit = |root: &mut Edit<'_, Json>| {
+                root.key("count").add(1_000_000)?;
+                root.key("notes").text().push(&part)?;
+                root.key("tags").array().push()?.set(part.as_str())?;
+                root.key(format!("by{step}")).set(forbidden.as_str())?;
+                if kind == 15 { root.move_value(&path(card), &path("done.0")) } else { Ok(()) }
+            };
+            device.edit(edit).unwrap();
+            expected.forbidden.insert((user, forbidden.clone()), (forbidden, None));
+        }
         _ => {}
     }
     format!("{user}: edit {kind} of step {step}, {card:?}")
@@ -128,7 +126,8 @@ fn edit(device: &mut Phone, user: usize, step: usize, random: &mut fastrand::Rng
 fn assert_nothing_forbidden(node: &Node) {
     let value = node.hub.json().to_value();
     let listed: Vec<Value> = node.hub.all_conflicts().into_iter().flat_map(|it| it.values).collect();
-    assert!(!json!([value, listed]).to_string().contains('X'), "{value} {listed:?}");
+    let all = json!([value, listed]).to_string();
+    assert!(!all.contains('X') && !all.contains("part"), "{all}");
     assert_eq!((&value["locked"], &value["vault"]), (&locked(), &json!([])));
     assert!((0..CARDS).all(|id| find_card(&value, id).is_some()), "{value}");
 }
@@ -234,10 +233,4 @@ fn run(seed: u64) {
 #[test]
 fn forbidden_edits_are_listed_and_all_others_arrive_once() {
     seeds::range(500).for_each(run);
-}
-
-/// In each, a card has moved several times before an earlier refusal, whose rebase has renamed the moves.
-#[test]
-fn edits_of_a_card_arrive_whatever_the_order_of_the_ids_of_its_moves() {
-    [245, 314].into_iter().for_each(run);
 }

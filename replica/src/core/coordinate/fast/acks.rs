@@ -8,10 +8,8 @@ use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::local::durability::Deferred;
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::{MemberIndex, Owners};
-use crate::id::{Dot, PartitionId};
-use crate::message::Ticket;
-use crate::operation::Answer;
-use crate::pack::bundle::Outcome;
+use crate::id::{Dot, PartitionId, Ticket};
+use crate::operation::{Answer, Outcome};
 use crate::partition::Applied;
 use crate::quorum::AckLevel;
 

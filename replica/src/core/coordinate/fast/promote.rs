@@ -8,8 +8,7 @@ use crate::core::coordinate::fast::Caller;
 use crate::core::coordinate::fast::queue::{Queued, State};
 use crate::core::coordinate::{Awaited, Coordinator, PendingRequest, Task};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{NodeId, PartitionId};
-use crate::message::Ticket;
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::operation::Exposure;
 use crate::quorum::{QuorumCounts, Receipt};
 

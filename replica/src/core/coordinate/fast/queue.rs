@@ -3,11 +3,10 @@
 use std::collections::VecDeque;
 
 use crate::core::Reservation;
+use crate::core::coordinate::Origin;
 use crate::core::coordinate::fast::Caller;
-use crate::id::{Dot, PartitionId};
-use crate::message::Ticket;
-use crate::operation::Request;
-use crate::pack::bundle::Outcome;
+use crate::id::{Dot, PartitionId, Ticket};
+use crate::operation::{Outcome, Request};
 
 /// The most tickets from the oldest queued request to the newest.
 const MAX_SPAN: u64 = 65_536;
@@ -116,6 +115,10 @@ impl Queue {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Queued> {
         self.slots.iter().flatten()
+    }
+
+    pub(in crate::core::coordinate) fn deadlines(&mut self) -> impl Iterator<Item = (Origin, &mut u64)> {
+        self.slots.iter_mut().flatten().map(|queued| (queued.caller.origin(), &mut queued.deadline_ms))
     }
 
     /// Returns whether this is a write that waits for its coordinator's outcome.

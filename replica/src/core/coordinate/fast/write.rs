@@ -22,9 +22,10 @@ use crate::core::coordinate::{CALL_BYTES_PER_RECORD, Coordinator, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::MAX_ITEM_BYTES;
 use crate::id::{Dot, PartitionId};
-use crate::operation::{Operation, Request, Write};
-use crate::pack::bundle::{Outcome, Recipient, Reply};
-use crate::partition::PendingWrite;
+use crate::message::handover::Executed;
+use crate::operation::{Operation, Outcome, Request, Write};
+use crate::pack::bundle::Recipient;
+use crate::partition::{PendingWrite, WriteEnv};
 use crate::quorum::{AckLevel, Receipt};
 
 /// Returns whether a write is small, has no context that needs checking, and has no siblings to report.
@@ -61,9 +62,10 @@ impl Coordinator<'_> {
         }
 
         // The write borrows the packer of the bundles, so that its delta is packed once for all owners.
-        let mut pending = PendingWrite::with_notes(self.local.env(turn.now), procedures.is_watched());
+        let env = WriteEnv { author: request.author, ..self.local.env(turn.now) };
+        let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
         let mut delta = self.replication.bundles.delta.take().unwrap_or_default();
-        delta.takes_patches = self.replication.sends_patches();
+        delta.takes_patches = true;
         pending.set_delta(delta);
         let executed = self.local.transact_within(turn, partition, budget, |copy, txn| {
             let call_records = match call {
@@ -90,8 +92,8 @@ impl Coordinator<'_> {
         };
 
         let dots = delta.dots;
-        // Only a forwarder gets the reply with the delta.
-        let reply_bytes = if matches!(caller, Caller::CountsAcks(_)) { outcome.said.len() } else { 0 };
+        // The reply to a forwarded write travels with the delta.
+        let reply_bytes = if matches!(caller.origin(), Origin::Node(..)) { outcome.said.len() } else { 0 };
         let item_bytes = delta.changes.len() + reply_bytes;
 
         let failure = match (executed, dots) {
@@ -127,6 +129,21 @@ impl Coordinator<'_> {
             self.sample_packed_delta(dots.1 + 1 - dots.0.counter);
         }
         let level = self.local.granted_ack_level(AckLevel::Memory);
+        if let Origin::Node(sender, ticket, _) = caller.origin()
+            && self.shares_outcome(caller.origin())
+        {
+            let next_dot = Dot { counter: dots.1 + 1, ..dots.0 };
+            let events = dots.1 + 1 - dots.0.counter;
+            let executed = Executed { sender, ticket, next_dot, events, outcome: outcome.clone() };
+            for member in owners.others().map(|position| owners.member(position)) {
+                if self.replication.bundles.node(member) != sender {
+                    self.replication.bundles.add(member, partition, |bundle, delta| {
+                        bundle.add_executed(partition, &executed, &mut delta.actors);
+                    });
+                }
+            }
+            self.state.keep_outcome(turn.now.mono_ms, partition, executed);
+        }
 
         // The owners acknowledge a forwarded write straight to its forwarder, which saves the hop back through this node.
         if let Caller::CountsAcks(Origin::Node(node, ticket, _)) = caller
@@ -149,7 +166,7 @@ impl Coordinator<'_> {
                 });
             }
             if !is_durable {
-                self.replication.reply_when_durable(self.local, turn, forwarder, partition, ticket, Reply::Held(level));
+                self.replication.reply_when_durable(self.local, turn, forwarder, partition, ticket, level);
             }
             return self.replication.bundles.send_if_full(turn.out);
         }

@@ -36,7 +36,11 @@ impl Coordinator<'_> {
     }
 
     pub(super) fn on_leave(&mut self, turn: &mut TurnState<'_>, from: NodeId, partition: PartitionId) {
-        let is_rerouted = self.local.view.as_ref().is_some_and(|view| view.has_stepped_aside(from));
+        let Some(view) = self.local.view.clone() else { return };
+        let is_rerouted = view.has_stepped_aside(from);
+        if is_rerouted && self.place_casting_vote(turn, &view, partition) {
+            return;
+        }
         // That view has promoted the requests of the fast path.
         let awaits_answer = |pending: &PendingRequest| {
             pending.partition == partition && matches!(pending.awaited, Awaited::Forwarded { to, .. } if to == from)

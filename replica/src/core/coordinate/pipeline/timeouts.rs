@@ -12,6 +12,11 @@ use crate::operation::Failure;
 const MAX_TIMEOUTS: u64 = 3;
 
 impl Pipelines {
+    pub(in crate::core::coordinate) fn deadlines(&mut self) -> impl Iterator<Item = (Origin, &mut u64)> {
+        let all = self.by_partition.iter_mut().flat_map(|pipelines| &mut pipelines.all);
+        all.flat_map(|pipeline| &mut pipeline.unstarted).map(|it| (it.caller.origin(), &mut it.deadline_ms))
+    }
+
     /// Moves the deadlines in the partitions that a busy node has delayed.
     pub(in crate::core::coordinate) fn allow_busy_time(
         &mut self,
@@ -42,10 +47,13 @@ impl Coordinator<'_> {
         self.state.pipelines.round += 1;
         let Some(view) = self.local.view.clone() else { return };
         self.watch_handovers(turn, &view);
+        self.watch_proposals(turn, &view);
         self.watch_unflushed(turn, &view);
         self.watch_orphaned_writes(turn, &view);
         self.forget_failed_writes();
         self.forget_old_attempts(turn.now.mono_ms);
+        self.forget_old_outcomes(turn.now.mono_ms);
+        self.watch_members(&view, turn.now.mono_ms);
         if self.state.pipelines.is_empty() {
             return;
         }

@@ -3,8 +3,8 @@
 use crate::core::coordinate::read::MergedRead;
 use crate::core::coordinate::{Awaited, Caller, Coordinator};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{NodeId, PartitionId};
-use crate::message::{KeyState, Ticket};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::KeyState;
 use crate::partition::KeyView;
 use crate::quorum::{AckLevel, Part};
 use crate::store::Txn;

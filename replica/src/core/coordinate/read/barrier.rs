@@ -14,9 +14,9 @@ use crate::core::coordinate::read::is_of_one_key;
 use crate::core::coordinate::{Coordinator, Origin, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::MAX_ITEM_BYTES;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::{Message, Ticket};
+use crate::message::Message;
 use crate::operation::{Failure, Operation, Read};
 use crate::pack::bundle::ClockReport;
 use crate::quorum::{Locality, Nodes, Part};
@@ -199,7 +199,7 @@ impl Coordinator<'_> {
         if !runs_on_any_owner || !matches!(read.caller.origin(), Origin::Client(_)) {
             return false;
         }
-        let fits_in_bundle = self.replication.bundles.has_clock_items && request.key.len() <= MAX_ITEM_BYTES;
+        let fits_in_bundle = request.key.len() <= MAX_ITEM_BYTES;
         if !fits_in_bundle {
             return false;
         }
@@ -289,7 +289,7 @@ impl Coordinator<'_> {
         // A clock in a bundle does not wait for a flush, so it cannot show that a result is durable on its node.
         let is_ordinary_read = !task.required_quorum.write_back && task.required_quorum.locality == Locality::Cluster;
         let bundles = &self.replication.bundles;
-        let may_use_bundle = is_ordinary_read && bundles.has_clock_items && bundles.owners(partition).is_some();
+        let may_use_bundle = is_ordinary_read && bundles.owners(partition).is_some();
         if may_use_bundle && let Some(member) = self.replication.bundles.index_of(node) {
             self.replication
                 .bundles
@@ -297,7 +297,7 @@ impl Coordinator<'_> {
             self.replication.bundles.send_if_full(turn.out);
         } else {
             self.replication.bundles.send_before(partition, turn.out);
-            turn.out.push(Action::Send(node, Message::clock_query(barrier.ticket, partition)));
+            turn.out.push(Action::Send(node, Message::clock_query(barrier.ticket, task.route())));
         }
     }
 

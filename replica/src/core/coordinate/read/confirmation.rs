@@ -18,8 +18,7 @@ use crate::core::coordinate::{Coordinator, CoordinatorState};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::bundles::{Bundles, MemberIndex, Owners};
 use crate::core::{Now, TICK_MS};
-use crate::id::PartitionId;
-use crate::message::Ticket;
+use crate::id::{PartitionId, Ticket};
 use crate::pack::bundle::summary::{Extent, SummaryReport};
 use crate::quorum::Quorum;
 
@@ -90,7 +89,7 @@ struct Pause {
 /// The rounds of a core.
 #[derive(Debug, Default)]
 pub(in crate::core::coordinate) struct Confirmations {
-    /// Whether all nodes have [`Capabilities::CONFIRMATIONS`](crate::Capabilities::CONFIRMATIONS).
+    /// Only the server tells its application of the keys that other owners have read.
     pub(in crate::core::coordinate) is_enabled: bool,
     /// Counts the changes of the routes and of the rules. Each voids all confirmations.
     epoch: u64,

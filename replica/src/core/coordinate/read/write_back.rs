@@ -5,8 +5,8 @@ use crate::core::coordinate::read::{ReadQuorum, is_of_one_key};
 use crate::core::coordinate::{Coordinator, Origin, Task};
 use crate::core::local::durability::WaitFor;
 use crate::core::local::turn_state::TurnState;
-use crate::id::{NodeId, PartitionId};
-use crate::message::{Message, Ticket};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::Message;
 use crate::operation::{Answer, Found, Operation, Request};
 use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumState, Receipt, Route};
 use crate::store::Txn;
@@ -75,7 +75,7 @@ impl Coordinator<'_> {
         {
             return Message::Fetch(ticket, request.partition, request.key.clone().into(), read.for_peers(), digest);
         }
-        Message::clock_query(ticket, request.partition)
+        Message::clock_query(ticket, request.route())
     }
 
     fn write_back_mut(&mut self, partition: PartitionId, ticket: Ticket) -> Option<&mut WriteBack> {

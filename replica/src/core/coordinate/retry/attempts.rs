@@ -7,9 +7,9 @@ use crate::core::Action;
 use crate::core::coordinate::handover::send;
 use crate::core::coordinate::{Coordinator, Origin};
 use crate::core::local::turn_state::TurnState;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::message::handover::{Attempt, Handover};
-use crate::message::{Change, History, Ticket};
+use crate::message::{Change, HandoverMessage, History, Message};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::Route;
 
@@ -83,7 +83,7 @@ impl Coordinator<'_> {
     }
 
     /// Returns the attempt under which the client's node knows another node's request.
-    fn attempt_of(&self, origin: Origin) -> Option<Attempt> {
+    pub(super) fn attempt_of(&self, origin: Origin) -> Option<Attempt> {
         let Origin::Node(sender, ticket, _) = origin else { return None };
         let first_hop = self.state.attempts.history(origin).and_then(|history| history.first_hop);
         first_hop.or(Some(Attempt { sender, ticket, receiver: self.local.me.node }))
@@ -174,7 +174,10 @@ impl Coordinator<'_> {
         partition: PartitionId,
         attempt: Attempt,
     ) {
-        if self.local.can_write_unasked(partition) {
+        if self.local.has_reserved_dots(partition) {
+            let message = Message::Handover(partition, Box::new(HandoverMessage(Handover::Cancel(attempt))));
+            self.state.proposals.defer(self.local.me.node, message);
+        } else if self.local.can_write_unasked(partition) {
             let changes = self.write_cancellations(turn, partition, &[attempt], &[]);
             self.replication.send_unacknowledged(self.local, turn, partition, &changes);
         }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use crate::core::coordinate::pipeline::{Source, only_key_of};
 use crate::core::coordinate::{Awaited, Coordinator, CoordinatorState, Origin};
-use crate::id::{Dot, NodeId, PARTITIONS, PartitionId};
-use crate::message::Ticket;
+use crate::digest::hash_of;
+use crate::id::{Dot, NodeId, PARTITIONS, PartitionId, Ticket};
 use crate::operation::{Operation, Request, Write};
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ struct SentWrite {
     source: Source,
     /// `None` if it may change any key.
     key_hash: Option<u64>,
-    /// Whether a later write of its connection to the same key has a result. A retry would undo that one.
+    /// Whether a later request of its connection on the same key has a result. A retry would take effect after that one.
     is_overtaken: bool,
     /// For a call that also reads: the first event that it can be.
     first_event: Option<Dot>,
@@ -43,6 +43,13 @@ impl CoordinatorState {
     pub(in crate::core) fn has_forwarded_write(&self, origin: Origin, partition: PartitionId) -> bool {
         let source = self.pipelines.source_of(origin);
         self.sent_writes(partition).iter().any(|write| write.source == source && self.awaits_result(write.ticket))
+    }
+
+    /// Returns whether a later write of this sender's connection has been neither executed nor refused.
+    pub(super) fn awaits_later_write(&self, origin: Origin, partition: PartitionId, ticket: Ticket) -> bool {
+        let source = self.pipelines.source_of(origin);
+        let later = self.sent_writes(partition).iter().filter(|write| write.ticket > ticket && write.source == source);
+        later.filter_map(|write| self.pending_requests.get(&write.ticket)).any(|pending| pending.refusal.is_none())
     }
 
     pub(super) fn awaits_result(&self, ticket: Ticket) -> bool {
@@ -79,6 +86,16 @@ impl Coordinator<'_> {
         let Some(executed) = sent.remove(index) else { return };
         for earlier in sent.range_mut(..index).filter(|earlier| earlier.source == executed.source) {
             earlier.is_overtaken |= earlier.key_hash.zip(executed.key_hash).is_none_or(|(one, other)| one == other);
+        }
+    }
+
+    /// Records that a read has a result. The writes that were sent up to `ticket` and have none may have been lost on their way.
+    #[inline]
+    pub(in crate::core::coordinate) fn record_read(&mut self, origin: Origin, ticket: Ticket, read: &Request) {
+        let sent = &mut self.state.sent_writes.by_partition[usize::from(read.partition.number())];
+        for earlier in sent.iter_mut().take_while(|write| write.ticket <= ticket) {
+            let may_change_key = read.key.is_empty() || earlier.key_hash.is_none_or(|it| it == hash_of(&read.key));
+            earlier.is_overtaken |= may_change_key && earlier.source == self.state.pipelines.source_of(origin);
         }
     }
 

@@ -11,9 +11,8 @@ use crate::core::coordinate::pipeline::{Source, Unstarted};
 use crate::core::coordinate::{Awaited, Coordinator, Kept, Origin};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{LAST_WORDS_MS, RetryPolicy};
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::{Locality, Part, Route};
 
@@ -78,6 +77,7 @@ impl Coordinator<'_> {
                 Kept::WriteUntilExit(_) | Kept::Nothing => false,
                 _ if view.is_silent(*to) => true,
                 Kept::Read(read) => view.is_impaired(*to) && !self.is_overtaken(*ticket, read),
+                Kept::RetryableWrite(write) if write.name.is_some() => view.is_impaired(*to),
                 // A zone's only owner has no other node to acknowledge its writes.
                 Kept::RetryableWrite(_) => view.is_impaired(*to) && !view.replicas_on(pending.route()).contains(*to),
             };
@@ -157,7 +157,8 @@ impl Coordinator<'_> {
             return true;
         }
         if view.bypasses_silent_owner(route) {
-            return self.retry_policy(origin, request) != RetryPolicy::IfGone;
+            // A decision is safe beside a rival.
+            return self.retry_policy(origin, request) != RetryPolicy::IfGone && !self.is_decision(request);
         }
         view.awaits_probes(route)
     }

@@ -4,8 +4,8 @@ use crate::core::coordinate::route::{slack_ms, with_time_left};
 use crate::core::coordinate::{Awaited, Caller, Coordinator, Kept, Origin, PendingRequest, Task};
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, RetryPolicy};
-use crate::id::NodeId;
-use crate::message::{History, Message, Ticket};
+use crate::id::{NodeId, RequestName, Ticket};
+use crate::message::{History, Message};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::QuorumCounts;
 use crate::vector_clock::Context;
@@ -70,7 +70,11 @@ impl Coordinator<'_> {
         // An owner takes part in the quorum: it counts the acknowledgements of a write, or sends its clock with a read.
         let is_detour = matches!(hop, Hop::Detour);
         let history = self.history_to_send(origin, &request);
-        let counted = if is_read || is_detour || history.is_some() { None } else { self.forwarder_quorum(&request) };
+        let counted = if is_read || is_detour || history.is_some() || request.name.is_some() {
+            None
+        } else {
+            self.forwarder_quorum(&request)
+        };
         let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
         let placement_digest = match &self.local.view {
             Some(view) => view.placement,
@@ -93,12 +97,16 @@ impl Coordinator<'_> {
         let clock = if is_detour { None } else { self.clock_for_read(&request) };
         let reservation = self.reserve_for_result(turn, &request);
         let may_wait_longer = self.may_wait_longer(origin, &request);
-        let pending = PendingRequest { reservation, may_wait_longer, ..task.into_pending(turn, awaited) };
+        let is_proposed = self.is_proposed(&request);
+        let pending = PendingRequest { reservation, may_wait_longer, is_proposed, ..task.into_pending(turn, awaited) };
         self.state.pending_requests.insert(ticket, pending);
 
-        let message = match (history, clock) {
-            (Some(history), _) => Message::ForwardAgain(ticket, request, Box::new(History { is_detour, ..history })),
-            (None, Some(clock)) => Message::ForwardWithClock(ticket, request, clock),
+        let message = match (request.name.take(), history, clock) {
+            (Some(name), ..) => Message::ForwardOnce(ticket, request, Box::new(RequestName { is_detour, ..*name })),
+            (None, Some(history), _) => {
+                Message::ForwardAgain(ticket, request, Box::new(History { is_detour, ..history }))
+            }
+            (None, None, Some(clock)) => Message::ForwardWithClock(ticket, request, clock),
             _ if is_detour => Message::Detour(ticket, request),
             _ if counted.is_some() => Message::ForwardWrite(ticket, request),
             _ => Message::Forward(ticket, request),
@@ -120,7 +128,7 @@ impl Coordinator<'_> {
             _ if !matches!(request.operation, Operation::Write(_)) => Kept::Read(copy()),
             RetryPolicy::Never => Kept::Nothing,
             RetryPolicy::IfEnded => Kept::WriteUntilExit(copy()),
-            RetryPolicy::IfGone => Kept::RetryableWrite(copy()),
+            RetryPolicy::IfGone | RetryPolicy::Once => Kept::RetryableWrite(copy()),
         };
         Awaited::Forwarded { to, kept, grace_until_ms: None, unflushed: None }
     }
@@ -151,6 +159,11 @@ impl Coordinator<'_> {
         {
             return;
         }
+        if let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
+            && self.retry_later(turn, ticket, may_take_effect)
+        {
+            return;
+        }
         let Some(pending) = self.state.pending_requests.remove(&ticket) else { return };
         if let Answer::Written(written) = &answer {
             self.record_executed(pending.partition, ticket);
@@ -171,7 +184,9 @@ impl Coordinator<'_> {
             && let Some(next) = self.next_owner_anywhere(route, to)
         {
             let request = with_time_left(turn, *request, pending.deadline_ms);
-            return self.forward_as(turn, origin, ticket, next, request, Hop::Direct);
+            self.forward_as(turn, origin, ticket, next, request, Hop::Direct);
+            self.state.pending_requests.entry(ticket).and_modify(|again| again.retry_of = pending.retry_of);
+            return;
         }
         if let (Origin::Client(_), Answer::Found(found)) = (origin, &mut answer) {
             if let Some(clock) = &found.seen
@@ -180,9 +195,10 @@ impl Coordinator<'_> {
             {
                 let request = Box::new(with_time_left(turn, *request, pending.deadline_ms));
                 let again = self.unstarted(turn, Caller::Answer(origin), request);
-                self.requeue(again, ticket);
+                self.requeue(again, pending.retry_of.unwrap_or(ticket));
                 return self.take_back_later_reads(turn, route.partition, ticket);
             }
+            self.record_read(origin, ticket, &request);
             if request.session.is_none() {
                 found.seen = None;
             }

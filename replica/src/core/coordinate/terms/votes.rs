@@ -7,9 +7,8 @@ use crate::core::coordinate::terms::send;
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::deltas::Ack;
 use crate::core::{Action, TICK_MS};
-use crate::id::{NodeId, PartitionId};
-use crate::message::Ticket;
-use crate::message::term::{Ballot, Promise, TermBody};
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::term::{Ballot, Promise, Proposal, TermBody};
 use crate::quorum::{AckLevel, Route};
 use crate::record;
 
@@ -79,7 +78,15 @@ impl Coordinator<'_> {
         self.local.emit_when_on_disk(turn, partition, message);
     }
 
-    pub(super) fn on_prepare(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, term: u64) {
+    /// Promises a term, unless this node knows a later one. A term with proposals is told which one it has `accepted`.
+    pub(super) fn on_prepare(
+        &mut self,
+        turn: &mut TurnState<'_>,
+        from: NodeId,
+        route: Route,
+        term: u64,
+        accepted: Option<Proposal>,
+    ) {
         let partition = route.partition;
         if !self.local.is_replica(partition) {
             return;
@@ -93,7 +100,29 @@ impl Coordinator<'_> {
         let (Some(view), Some(clock)) = (&self.local.view, self.local.clock(partition)) else { return };
         let is_serving = self.local.is_readable_owner(partition);
         let promise = Promise { term, id, clock: clock.clone(), is_serving, placement: view.placement };
-        self.send_after_promise(turn, partition, send(from, route, TermBody::Promise(promise)));
+        let body = match accepted {
+            Some(accepted) => TermBody::Promised(promise, accepted),
+            None => TermBody::Promise(promise),
+        };
+        self.send_after_promise(turn, partition, send(from, route, body));
+    }
+
+    /// Returns whether this node's last promise is for a proposer's term. Tells it if that term is over.
+    pub(in crate::core::coordinate) fn check_promise(
+        &self,
+        turn: &mut TurnState<'_>,
+        from: NodeId,
+        route: Route,
+        term: u64,
+    ) -> bool {
+        let holds =
+            self.state.terms.voter.given.get(&route).is_some_and(|given| (given.to, given.term) == (from, term));
+        let latest = self.latest_term(route.partition);
+        // The question for a later term may still be on its way.
+        if !holds && term <= latest {
+            turn.out.push(send(from, route, TermBody::Refuse { term, latest }));
+        }
+        holds
     }
 
     pub(super) fn on_ballot(&mut self, turn: &mut TurnState<'_>, from: NodeId, route: Route, ballot: Ballot) {

@@ -3,9 +3,8 @@
 use crate::core::coordinate::{Awaited, Coordinator, PendingRequest};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::deltas::Ack;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, Ticket};
 use crate::layout::View;
-use crate::message::Ticket;
 use crate::operation::{Answer, Written};
 use crate::quorum::AckLevel;
 
@@ -142,7 +141,7 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Completes the quorum of the writes whose coordinator has failed after it sent their result.
+    /// Completes the quorum of the writes whose coordinator has failed after it sent their result, or was paused.
     ///
     /// An owner that has missed the delta gets the write by anti-entropy, which acknowledges nothing. So its clock counts instead.
     pub(in crate::core::coordinate) fn watch_orphaned_writes(&mut self, turn: &mut TurnState<'_>, view: &View) {
@@ -153,7 +152,7 @@ impl Coordinator<'_> {
             let Some(copy) = self.local.partitions.get(pending.partition) else { continue };
             let dots = &written.own.context;
             let is_orphaned = dots.intervals().any(|(author, _)| author != view.me && !view.alive.contains(&author));
-            if !is_orphaned {
+            if !is_orphaned && !self.state.is_near_pause(pending.began_ms) {
                 continue;
             }
             for &node in &view.replicas(pending.partition).serving {

@@ -9,9 +9,9 @@ use crate::core::local::durability::{Deferred, WaitFor};
 use crate::core::local::turn_state::TurnState;
 use crate::core::replicate::Replication;
 use crate::core::replicate::bundles::{FULL_BYTES, Member, MemberIndex};
-use crate::id::{NodeId, PartitionId};
-use crate::message::Ticket;
-use crate::pack::bundle::Reply;
+use crate::id::{NodeId, PartitionId, Ticket};
+use crate::message::Message;
+use crate::quorum::AckLevel;
 
 impl Replication {
     /// Sends a reply once the partition's last batch is as durable as promised.
@@ -23,15 +23,15 @@ impl Replication {
         to: MemberIndex,
         partition: PartitionId,
         ticket: Ticket,
-        reply: Reply,
+        level: AckLevel,
     ) {
         match local.awaited_batch(WaitFor::Promised(local.last_batch_of(partition))) {
             Some(seq) => {
                 // A new view may renumber the members before the flush, so the reply names its node.
                 let to = self.bundles.node(to);
-                local.defer(seq, Deferred::Reply { to, partition, ticket, reply });
+                local.defer(seq, Deferred::Reply { to, partition, ticket, level });
             }
-            None => self.reply(turn, to, partition, ticket, reply),
+            None => self.reply(turn, to, partition, ticket, level),
         }
     }
 
@@ -42,11 +42,11 @@ impl Replication {
         to: NodeId,
         partition: PartitionId,
         ticket: Ticket,
-        reply: Reply,
+        level: AckLevel,
     ) {
         match self.bundles.index_of(to) {
-            Some(member) => self.reply(turn, member, partition, ticket, reply),
-            None => turn.out.push(Action::Send(to, reply.to_message(ticket, partition))),
+            Some(member) => self.reply(turn, member, partition, ticket, level),
+            None => turn.out.push(Action::Send(to, Message::DeltaHeld(ticket, partition, level))),
         }
     }
 
@@ -58,16 +58,16 @@ impl Replication {
         to: MemberIndex,
         partition: PartitionId,
         ticket: Ticket,
-        reply: Reply,
+        level: AckLevel,
     ) {
         let Member { actor, reads_bundles, bundle } = &mut self.bundles.members[usize::from(to)];
         if !*reads_bundles {
-            return turn.out.push(Action::Send(actor.node, reply.to_message(ticket, partition)));
+            return turn.out.push(Action::Send(actor.node, Message::DeltaHeld(ticket, partition, level)));
         }
         if bundle.len() == 0 {
             self.bundles.open.push(to);
         }
-        bundle.add_reply(partition, ticket, reply);
+        bundle.add_reply(partition, ticket, level);
         if bundle.len() >= FULL_BYTES {
             self.bundles.send(turn.out);
         }

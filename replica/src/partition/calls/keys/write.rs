@@ -3,6 +3,7 @@
 use crdt::rules::Label;
 
 use crate::error::StoreError;
+use crate::history::Intent;
 use crate::id::{Actor, Dot};
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind};
@@ -69,6 +70,9 @@ impl Keys<'_, '_> {
     /// As [`Keys::write`].
     pub fn join(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
         self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
+            if open.intent == Intent::Write {
+                open.intent = Intent::Resolve;
+            }
             partition.edit(txn, open, value, Replaces::AllSiblings, own)
         })
     }
@@ -94,7 +98,6 @@ impl Keys<'_, '_> {
     }
 
     /// Adds a finite number that does not fit a [`Decimal`](crdt::Decimal), given as text, to the number in a cell.
-    /// Every node needs [`Capabilities::LABELS`](crate::Capabilities::LABELS) to read the sum.
     ///
     /// # Errors
     /// As [`Keys::write`].
@@ -116,8 +119,7 @@ impl Keys<'_, '_> {
         })
     }
 
-    /// Makes what is seen of a hash field expire at a time, or with `None` never. Every node needs
-    /// [`Capabilities::FIELD_TTLS`](crate::Capabilities::FIELD_TTLS).
+    /// Makes what is seen of a hash field expire at a time, or with `None` never.
     ///
     /// # Errors
     /// As [`Keys::write`].
@@ -139,6 +141,7 @@ impl Keys<'_, '_> {
     /// As [`Keys::write`].
     pub fn rewrite(&mut self, key: &[u8]) -> Result<(), Failure> {
         self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
+            open.stop_history();
             txn.check_budget(open.record.cell_count)?;
             let ids = partition.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline);
             ids.into_iter().try_for_each(|id| partition.rewrite_cell(txn, open, id, own))
@@ -152,6 +155,7 @@ impl Keys<'_, '_> {
     pub fn rewrite_field(&mut self, key: &[u8], field: &[u8]) -> Result<(), Failure> {
         let id = CellId::field(field);
         self.change(key, Target::AnyType(&id), |partition, txn, open, own| {
+            open.stop_history();
             partition.rewrite_cell(txn, open, id.clone(), own)
         })
     }

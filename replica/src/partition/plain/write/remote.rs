@@ -93,7 +93,7 @@ impl PlainWrite<'_, '_> {
             }
             self.partition.add_to_clock(self.txn, dot, change.place());
             self.save(replaced, entry);
-        } else if kind == CellKind::Note && feed::is_hidden(change.key) {
+        } else if kind == CellKind::Note && feed::is_hidden(change.key) && change.key != feed::HISTORY {
             return Ok(feed::is_feed(change.key) && self.apply_feed_entry(change)?);
         } else {
             let old = if self.holds_cells_of(kind) {

@@ -37,6 +37,7 @@ impl Partition {
         // The event removes what this replica has seen of the key, so concurrent writes survive.
         let mut seen = self.meta.clock.clone();
         seen.union(&open.record.residual);
+        self.note_displaced_in_key(txn, open, None, &pending.env)?;
         self.remove_plain_cells(txn, open, &seen, true)?;
         let resets = self.observe_cells(txn, open, put, &mut seen)?;
         self.record_removed_in_key(txn, open, &seen, &resets)?;

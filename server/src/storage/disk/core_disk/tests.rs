@@ -12,11 +12,12 @@ use replica::{
 };
 
 use super::*;
+use crate::base::config::storage::EngineKind;
 use crate::storage::engine::checkpoint::Sorted;
 use crate::storage::engine::log::Pin;
 use crate::storage::engine::logged::Logged;
 use crate::storage::engine::store::PrefixRemovals;
-use crate::storage::engine::{EngineKind, Sync, open_on_disk};
+use crate::storage::engine::{Sync, open_on_disk};
 
 const NOW: Now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
 

@@ -14,10 +14,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::base::config::storage::EngineKind;
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::fjall::{Fjall, GROUPS, check, engine_error};
 use crate::storage::engine::high_water::{Entry, Ledger};
-use crate::storage::engine::{Engine, EngineError, EngineKind, Sync, open_raw};
+use crate::storage::engine::{Engine, EngineError, Sync, open_raw};
 use crate::storage::generation::Generation;
 
 pub(super) use journal::Journals;

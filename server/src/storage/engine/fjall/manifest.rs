@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 
-use crate::cold;
+use crate::base::cold;
 use crate::storage::engine::EngineError;
 use crate::storage::engine::high_water::Entry;
 

@@ -90,7 +90,7 @@ fn runs(shared: &SharedTree) -> Result<usize, EngineError> {
 pub(super) fn catch_up(shared: &SharedTree) -> Result<bool, EngineError> {
     while runs(shared)? >= OVERDUE_RUNS {
         // The lock is not fair, and its holder may make this merge.
-        let Ok(_compacting) = shared.compacting.try_lock() else {
+        let Some(_compacting) = shared.compacting.try_lock() else {
             std::thread::sleep(Duration::from_millis(1));
             continue;
         };

@@ -12,7 +12,7 @@ use lsm_tree::table::Writer;
 use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{InternalValue, SeqNo, Table, TableId};
 
-use crate::os::files::{remove_durably, rename_durably};
+use crate::base::os::files::{remove_durably, rename_durably};
 use crate::storage::engine::EngineError;
 use crate::storage::engine::batch_number::BATCH_KEY;
 use crate::storage::engine::fjall::engine_error;

@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::os::file_limit::{self, retry_while_exhausted};
+use crate::base::os::file_limit::{self, retry_while_exhausted};
 use crate::storage::engine::fjall::{LARGE_BYTES, journals_in, merge, open_error};
 use crate::storage::engine::{Edits, EngineError};
 use crate::storage::space::retry_while_full;
@@ -65,7 +66,7 @@ impl Tree {
     }
 
     pub(super) fn open_snapshots(&self) -> MutexGuard<'_, Vec<Weak<fjall::Snapshot>>> {
-        let mut all = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.snapshots.lock();
         all.retain(|snapshot| snapshot.strong_count() > 0);
         all
     }
@@ -110,7 +111,7 @@ impl SharedTree {
     }
 
     pub(super) fn with<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
-        match &*self.tree.read().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.tree.read() {
             Some(tree) => work(tree),
             None => Err(EngineError::Failed("the records could not be opened again".to_owned())),
         }
@@ -122,7 +123,7 @@ impl SharedTree {
     }
 
     pub(super) fn lock_compaction(&self) -> MutexGuard<'_, ()> {
-        self.compacting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.compacting.lock()
     }
 
     pub(super) fn cache_bytes(&self) -> Result<u64, EngineError> {
@@ -136,7 +137,7 @@ impl SharedTree {
         cache_bytes: u64,
         change_files: &dyn Fn() -> std::io::Result<()>,
     ) -> Result<bool, EngineError> {
-        let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tree = self.tree.write();
         if tree.as_ref().is_some_and(|tree| !tree.open_snapshots().is_empty()) {
             return Ok(false);
         }

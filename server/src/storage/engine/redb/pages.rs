@@ -7,8 +7,9 @@ use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
@@ -29,11 +30,11 @@ pub(super) struct Pages {
 impl Pages {
     pub(super) fn open(path: PathBuf) -> Result<Self, DatabaseError> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
-        Ok(Self { path, file: Arc::new(FileBackend::new(file)?), checksums: Arc::default() })
+        Ok(Self { path, file: Arc::new(FileBackend::new(file)), checksums: Arc::default() })
     }
 
     fn checksums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
-        self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checksums.lock()
     }
 
     /// Returns the number of edits whose copied pages take a small part of the free space.
@@ -52,7 +53,7 @@ impl Pages {
         for number in 0..count {
             let checksums = self.checksums();
             let Some(checksum) = checksums.get(number).copied().flatten() else { continue };
-            self.file.read((number * PAGE_BYTES) as u64, &mut page)?;
+            self.file.read((number * PAGE_BYTES) as u64, &mut page).map_err(io::Error::from)?;
             drop(checksums);
             if crc32fast::hash(&page) != checksum {
                 return Err(EngineError::Damaged(format!("page {number} of the file is not what was written")));
@@ -77,7 +78,7 @@ fn touched_pages<'a>(
 }
 
 impl StorageBackend for Pages {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)?;
         for (checksum, page) in touched_pages(&mut self.checksums(), offset, out).filter(|(sum, _)| sum.is_none()) {
             *checksum = page.map(crc32fast::hash);
@@ -85,32 +86,33 @@ impl StorageBackend for Pages {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         // After a failed write, redb would refuse reads too.
-        retry_while_full(&self.path, || {
+        let write = || {
             let mut checksums = self.checksums();
             let written = self.file.write(offset, data);
             for (checksum, page) in touched_pages(&mut checksums, offset, data) {
                 *checksum = if written.is_ok() { page.map(crc32fast::hash) } else { None };
             }
-            written
-        })
+            written.map_err(io::Error::from)
+        };
+        Ok(retry_while_full(&self.path, write)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.checksums().truncate(len as usize / PAGE_BYTES);
         self.file.set_len(len)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

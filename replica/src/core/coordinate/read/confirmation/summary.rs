@@ -139,7 +139,8 @@ impl Coordinator<'_> {
     /// Returns whether [`Coordinator::is_current`] depends on each partition's own state alone.
     fn has_no_held_partition(&self) -> bool {
         let is_ownership_changing = !self.state.old_routes.is_empty() || !self.local.partitions_to_bootstrap.is_empty();
-        self.takes_requests() && self.local.jobs.is_idle() && !is_ownership_changing
+        let is_any_held = !self.local.jobs.is_idle() || self.has_any_orphaned_proposal();
+        self.takes_requests() && !is_any_held && !is_ownership_changing
     }
 
     fn update_sums(&mut self) {

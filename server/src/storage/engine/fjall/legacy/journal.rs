@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::cold;
+use crate::base::cold;
 use crate::storage::engine::batch_number::{BATCH_KEY, MissingBatches};
 use crate::storage::engine::fjall::journals_in;
 use crate::storage::engine::fjall::legacy::journal::format::{Batch, SEQNO, batch_at};

@@ -61,7 +61,8 @@ fn item_at(bytes: &[u8], at: usize) -> Option<Item<'_>> {
     let (key, stored) = (reader.take(key)?, reader.take(stored)?);
     // Check the ratio first, so that a damaged length cannot cause a huge allocation.
     let is_possible = len <= stored.len().saturating_mul(LZ4_MAX_RATIO);
-    let decompress = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len).map(Cow::Owned);
+    let decompress =
+        || lz4_flex::block::decompress(stored, len).ok().filter(|value| value.len() == len).map(Cow::Owned);
     let kind = match (value_type, compression) {
         _ if keyspace != KEYSPACE || key.is_empty() => ItemKind::Invalid,
         (VALUE, PLAIN) if stored.len() == len => ItemKind::Record(Cow::Borrowed(stored)),

@@ -1,0 +1,251 @@
+//! `DOT.UNDO`: gives a key the contents that it would have without some of its writes.
+//!
+//! Each cell is followed back to the last kept write that has set it. It gets the value that it had then, plus the kept increments
+//! since. If only increments are taken back, they are subtracted, so that concurrent ones stay.
+
+mod timeline;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crdt::{Content, Decimal, Hlc, reading};
+use replica::{
+    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, OldCell, Read, Write,
+};
+
+use crate::base::resp::Reply;
+use crate::history::documents::{Versions, edit_to, has_document_cells, is_document_cell, revert, value_in};
+use crate::history::restore::{put_cells, remove_cell, set_expiry, values_of};
+use crate::history::undo::timeline::Event;
+use crate::pipeline::Host;
+use crate::pipeline::arguments::Arguments;
+use crate::pipeline::error::{Done, Refused};
+
+pub(super) use timeline::{Choice, Timeline, flushes_of};
+
+pub(super) fn undo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Host>) -> Done {
+    let key = arguments.get(1);
+    let choice = Choice::parse(arguments, 2)?;
+    if !node.buckets.history_rules.keeps_writes_of(key) {
+        return Err(Reply::error("ERR the key is in no bucket with HISTORY, so its writes are not kept").into());
+    }
+    // A key that has expired may still be stored. Any write puts it into its history first.
+    if keys.size(key)?.0.is_none() {
+        keys.write(key, &Write::Remove(CellKind::Note, Vec::new()))?;
+    }
+    let database = keys.namespace().unwrap_or_default();
+    let timeline = Timeline::read(&database.stored(key), &choice, &flushes_of(database, keys)?, keys)?;
+    if timeline.writes == 0 {
+        return Ok(Reply::Integer(0));
+    }
+    let (intent, cause) = if choice.is_of_undos { (Intent::Redo, Cause::Redo) } else { (Intent::Undo, Cause::Undo) };
+    // A failure must not leave a part of the undo without its marker.
+    let events = timeline.since_last_replacement();
+    keys.with_intent(intent, |keys| apply(key, events, keys, node)).map_err(Refused::Abort)?;
+    let expiry_ms = keys.expiry_ms(key)?;
+    let marker = HistoryEntry { taken_back: timeline.taken_back, expiry_ms, ..keys.new_history_entry(cause) };
+    keys.add_to_history(key, marker).map_err(Refused::Abort)?;
+    Ok(Reply::count(timeline.writes))
+}
+
+/// The writes of one cell, from the latest back to the last kept one that has set it.
+#[derive(Default)]
+struct Trail<'e> {
+    has_ended: bool,
+    /// The cell before the latest and before the earliest of those that are not kept.
+    before_latest: Option<&'e Cell>,
+    before_earliest: Option<&'e Cell>,
+    /// Whether any of those has set it, and the increments among them.
+    was_set: bool,
+    undone_increments: Vec<&'e ByteString>,
+    kept_increments: Vec<&'e ByteString>,
+    /// How many of the kept increments are not in `before_earliest`.
+    later_increments: usize,
+    /// The times of those that are not kept, the latest first.
+    undone_times: Vec<Hlc>,
+    /// The field after the latest kept write that has changed only its TTL, or `Some(None)` if that is the present one.
+    with_kept_ttl: Option<Option<&'e Cell>>,
+}
+
+fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
+    let mut trails = BTreeMap::<_, Trail<'_>>::new();
+    for Event { entry, is_kept, .. } in events {
+        for OldCell { id, live, added, keeps_value } in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
+            let trail = trails.entry(id).or_default();
+            match (is_kept, added) {
+                _ if trail.has_ended => {}
+                (true, None) if *keeps_value => _ = trail.with_kept_ttl.get_or_insert(trail.before_earliest),
+                (true, None) => trail.has_ended = true,
+                (true, Some(by)) => trail.kept_increments.push(by),
+                (false, _) => {
+                    trail.before_latest.get_or_insert(live);
+                    trail.before_earliest = Some(live);
+                    trail.undone_times.push(entry.at);
+                    trail.was_set |= added.is_none();
+                    trail.undone_increments.extend(added);
+                    trail.later_increments = trail.kept_increments.len();
+                }
+            }
+        }
+    }
+    trails
+}
+
+impl Trail<'_> {
+    /// Returns the values of a cell that kept writes have set on the other side of a netsplit. They replace the older value too.
+    fn concurrent_values(&self, now: &Cell) -> Cell {
+        let was_seen = |at| self.before_latest.is_some_and(|before| before.iter().any(|(_, seen)| seen.at == at));
+        let is_concurrent =
+            |at| Some(&at) < self.undone_times.first() && !self.undone_times.contains(&at) && !was_seen(at);
+        let written = now.iter().filter(|(_, value)| matches!(value.content, Content::Value { .. } | Content::Member));
+        let mut values = Cell::new();
+        for (dot, value) in written.filter(|(_, value)| is_concurrent(value.at)) {
+            values.insert(*dot, value.clone());
+        }
+        values
+    }
+}
+
+/// Returns the key's expiry time without the writes that are not kept, given the present one.
+fn expiry_without_undone(events: &[Event], now_ms: Option<u64>) -> Option<u64> {
+    let (mut result, mut after) = (now_ms, now_ms);
+    for Event { entry, is_kept, .. } in
+        events.iter().filter(|event| event.is_kept || event.entry.cause != Cause::Expiry)
+    {
+        // A key also loses its TTL with its last element.
+        let changes_ttl = entry.sets_ttl || entry.expiry_ms != after;
+        match (changes_ttl, is_kept) {
+            (true, true) => break,
+            // The entry of a flush knows nothing of this key.
+            (true, false) if entry.cells.is_empty() && entry.is_whole => continue,
+            (true, false) => result = entry.expiry_ms,
+            (false, _) => {}
+        }
+        after = entry.expiry_ms;
+    }
+    result
+}
+
+fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> Result<(), Failure> {
+    let expiry_now_ms = keys.expiry_ms(key)?;
+    let mut expiry_ms = expiry_without_undone(events, expiry_now_ms);
+    let passed_ms = expiry_ms.take_if(|at_ms| *at_ms <= keys.now_ms());
+    if let Some(passed_ms) = passed_ms {
+        // The key would have expired. Only what was written after that can stay.
+        if !events.iter().any(|it| it.is_kept && it.entry.cause == Cause::Write && it.entry.at.millis() >= passed_ms) {
+            return keys.write(key, &Write::RemoveKey).map(drop);
+        }
+        expiry_ms = expiry_now_ms;
+    }
+
+    let mut restored = Vec::new();
+    let mut increments = Vec::new();
+    let mut kept_ttls = Vec::new();
+    for (id, trail) in trails(events) {
+        let Some(before) = trail.before_earliest else { continue };
+        if !trail.was_set && (reading::is_present(before) || !trail.kept_increments.is_empty()) {
+            increments.push((id, trail.undone_increments, Sign::Minus));
+            continue;
+        }
+        let now = keys.stored_cell(key, id)?;
+        let concurrent = trail.concurrent_values(&now.live);
+        let state_of = |live: &Cell| CellState { live: live.clone(), ..CellState::default() };
+        let old = state_of(if concurrent.is_empty() { before } else { &concurrent });
+        let expiry_of = |cell: &CellState| if id.kind == CellKind::Field { cell.field_deadline_ms(0) } else { None };
+        let kept_ttl = trail.with_kept_ttl.map(|live| expiry_of(&state_of(live.unwrap_or(&now.live))));
+        let has_expired = [expiry_of(&old), kept_ttl.flatten()].iter().flatten().any(|at_ms| *at_ms <= keys.now_ms());
+        let is_present = reading::is_present(&old.live) && !has_expired;
+        kept_ttls.extend(kept_ttl.filter(|_| is_present).map(|at_ms| (id, at_ms)));
+        let is_same = values_of(&old.live) == values_of(&now.live) && expiry_of(&old) == expiry_of(&now);
+        match (is_present, reading::is_present(&now.live)) {
+            (false, true) => remove_cell(key, id, keys)?,
+            (true, true) if is_same => {}
+            (true, _) if passed_ms.is_none() => restored.push((id, old.live)),
+            _ => {}
+        }
+        increments.push((id, trail.kept_increments[..trail.later_increments].to_vec(), Sign::Plus));
+    }
+    if events.iter().any(|event| !event.is_kept && has_document_cells(&event.entry)) {
+        undo_in_document(key, events, keys, node)?;
+    }
+    // A kept write of another type would have failed without the undone ones. It stays, and so the old type cannot come back.
+    let old = OldCell::to_found(restored.iter().map(|(id, live)| (*id, live)));
+    if old.kind.zip(keys.size(key)?.0).is_none_or(|(old, now)| old == now) {
+        put_cells(key, old, keys)?;
+    }
+    kept_ttls.into_iter().try_for_each(|(id, at_ms)| keys.expire_field(key, &id.name, at_ms))?;
+    for (id, amounts, sign) in increments {
+        add_all(key, id, &amounts, sign, keys)?;
+    }
+    set_expiry(key, expiry_ms, keys)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sign {
+    Plus,
+    Minus,
+}
+
+fn add_all(
+    key: &[u8],
+    id: &CellId,
+    amounts: &[&ByteString],
+    sign: Sign,
+    keys: &mut Keys<'_, '_>,
+) -> Result<(), Failure> {
+    let mut sum = Decimal::default();
+    let mut inexact = 0.0;
+    for text in amounts.iter().map(|amount| String::from_utf8_lossy(&amount.0)) {
+        let exact = text.parse().ok();
+        match exact.and_then(|by| if sign == Sign::Plus { sum.checked_add(by) } else { sum.checked_sub(by) }) {
+            Some(next) => sum = next,
+            None => inexact += text.parse::<f64>().unwrap_or(0.0),
+        }
+    }
+    let mut add = || {
+        if sum != Decimal::default() || (sign == Sign::Plus && !amounts.is_empty()) {
+            keys.write(key, &Write::IncrementBy(id.clone(), sum))?;
+        }
+        let inexact = if sign == Sign::Plus { inexact } else { -inexact };
+        if inexact == 0.0 { Ok(()) } else { keys.add_inexact(key, id, inexact.to_string().as_bytes()) }
+    };
+    match add() {
+        // The increments would have failed on that value too.
+        Err(Failure::NotAnInteger | Failure::WrongType | Failure::Overflow) => Ok(()),
+        other => other,
+    }
+}
+
+/// The history has the parts of a document, and not its places. So its values before and after each run of writes are compared.
+fn undo_in_document(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> Result<(), Failure> {
+    let mut versions = Versions::current(key, keys)?;
+    let now = value_in(&versions.to_found())?;
+    let (mut wanted, mut after) = (now.clone(), now.clone());
+    let mut deleted = None;
+    // Only a write of the whole value writes an anchor, and it leaves no trace of earlier ones.
+    let ends_search =
+        |event: &Event| event.is_kept && event.entry.cells.iter().any(|it| it.id.kind == CellKind::Document);
+    let edits = events.iter().take_while(|event| !ends_search(event));
+    let edits: Vec<&Event> = edits.filter(|event| has_document_cells(&event.entry)).collect();
+    for run in edits.chunk_by(|one, other| one.is_kept == other.is_kept) {
+        run.iter().for_each(|event| versions.roll_back(&event.entry));
+        let cells = versions.to_found();
+        let before = value_in(&cells)?;
+        if !run[0].is_kept {
+            let was_absent = wanted.is_none();
+            wanted = revert(wanted, after.as_ref(), before.as_ref());
+            deleted = if was_absent { Some(cells) } else { deleted };
+        }
+        after = before;
+    }
+    let shown = keys.read(key, &Read::Summary)?.kind;
+    match (wanted, deleted) {
+        (None, _) if now.is_some() => keys.write(key, &Write::RemoveKey).map(drop),
+        (Some(value), _) if now.is_some() => edit_to(key, &value, keys, node),
+        (Some(value), Some(cells)) if shown.is_none() => {
+            put_cells(key, cells, keys)?;
+            edit_to(key, &value, keys, node)
+        }
+        _ => Ok(()),
+    }
+}
