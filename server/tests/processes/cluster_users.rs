@@ -1,6 +1,6 @@
 //! The users of the whole cluster: `ACL`, `DOT.ACL`, ACL files and `--requirepass`.
 
-use crate::support::{Process, Restartable, dotted, in_memory, logged_in, stdout_of, three_nodes, values_of};
+use crate::support::{Process, Restartable, dotted, error_of, in_memory, logged_in, stdout_of, three_nodes, values_of};
 
 /// The SHA-256 of `secret` begins with this.
 const HASH: &str = "2bb80d537b1da3e3";
@@ -283,9 +283,11 @@ fn requirepass_that_a_command_has_revoked_meanwhile_is_refused() {
     let node = Process::serve(data.path(), &["--requirepass", "secret"]);
     let changes = "ACL SETUSER default >second; ACL SETUSER default resetpass >third";
     assert_eq!(logged_in(&node, "default").run_all(changes), "OK; OK");
+    let address = node.address.clone();
     drop(node);
-    let mut node = Process::serve(data.path(), &["--requirepass", "second"]);
-    node.until_logged("a command has revoked that password");
-    assert!(!node.wait().success());
+    let folder = data.path().to_str().unwrap();
+    let refused = dotted(&["serve", "--data", folder, "--listen", &address, "--requirepass", "second"]);
+    let why = error_of(&refused);
+    assert!(why.contains("a command has revoked that password"), "{why}");
     assert!(may_log_in(&Process::serve(data.path(), &["--requirepass", "third"]), "default", "third"));
 }
