@@ -144,6 +144,16 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Returns that of the entry of a write, in [`Section::Writes`].
+    pub(crate) fn of_write(intent: Intent) -> Self {
+        match intent {
+            Intent::Expire => Self::Expiry,
+            Intent::Undo => Self::Undo,
+            Intent::Redo => Self::Redo,
+            _ => Self::Write,
+        }
+    }
+
     /// Returns the section of its entries.
     #[must_use]
     pub fn section(self) -> Section {
@@ -239,9 +249,16 @@ impl HistoryEntry {
         let mut name = HistoryName::prefix(self.cause.section(), key);
         name.extend(at.0.to_be_bytes().iter().chain(&record::dot_bytes(&dot)).map(|byte| !byte));
 
+        // Nearly every entry has one part.
+        let bytes: usize = self.cells.iter().map(|cell| CELL_BYTES + cell.size_bytes()).sum();
+        if bytes < PART_BYTES {
+            name.extend(u32::MAX.to_be_bytes());
+            return vec![(name.into(), record::encode_sized(&self, CELL_BYTES + bytes).into())];
+        }
+
         let mut cells = std::mem::take(&mut self.cells).into_iter();
-        let mut notes = Vec::with_capacity(1);
-        while notes.is_empty() || cells.len() > 0 {
+        let mut notes = Vec::new();
+        while cells.len() > 0 {
             let mut bytes = 0;
             while bytes < PART_BYTES
                 && let Some(cell) = cells.next()

@@ -450,7 +450,12 @@ impl DotTable {
 
 /// The bytes of a record's value.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut out = Vec::with_capacity(96);
+    encode_sized(value, 96)
+}
+
+/// As [`encode`], for a value that takes about this many bytes.
+pub(crate) fn encode_sized<T: Serialize>(value: &T, bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(bytes);
     out.push(VERSION);
     // Writing into memory fails only for types that no record has (such as maps of unknown length).
     postcard::serialize_with_flavor(value, out).expect("every record can be encoded")

@@ -1,8 +1,10 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crdt::{Content, Hlc, reading};
 
+use crate::history::{HiddenValues, HistoryRules, Intent};
 use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId, Ticket};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
@@ -15,6 +17,7 @@ use crate::wal::Changes;
 use crate::{Replay, record};
 
 const START_MS: u64 = 1_790_000_000_000;
+const CLIENTS: WriteEnv = WriteEnv { intent: Intent::Write, ..WriteEnv::TIMELESS };
 const KEYS: [&[u8]; 2] = [b"a", b"b"];
 const NAMES: [&[u8]; 4] = [b"", b"x", b"y", b"z"];
 const KINDS: [CellKind; 6] =
@@ -126,6 +129,15 @@ impl Replica {
         replica
     }
 
+    /// Makes it keep every write of the first key.
+    fn with_history(mut self, is_on: bool) -> Self {
+        let rules = Arc::new(HistoryRules::default());
+        rules.switch(is_on);
+        rules.set_prefixes(vec![KEYS[0].to_vec()]);
+        self.partition.set_history(&rules, HiddenValues::default());
+        self
+    }
+
     fn transact<R>(&mut self, work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> R) -> R {
         let store = MemoryStore::new();
         let mut txn = Txn::new(&store, &self.table);
@@ -165,7 +177,7 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
     for seed in seeds::range(400) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let (is_alone, usual) = (seed % 2 == 0, KINDS[rng.usize(..8).saturating_sub(2)]);
-        let [mut plain, mut general] = [(); 2].map(|()| Replica::new(is_alone));
+        let [mut plain, mut general] = [(); 2].map(|()| Replica::new(is_alone).with_history(seed % 3 == 0));
         let (mut now_ms, mut remote_events) = (START_MS, 0);
         for step in 1..40 {
             now_ms += rng.u64(..8);
@@ -191,7 +203,7 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
                 (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
             let (is_direct, is_observed) = (is_alone && rng.bool(), rng.u8(..4) == 0);
             let env =
-                WriteEnv { timestamp, wall_ms: now_ms, allows_per_value_ttls: seed % 16 > 1, ..WriteEnv::TIMELESS };
+                WriteEnv { timestamp, wall_ms: now_ms, allows_per_value_ttls: seed % 16 > 1, ..CLIENTS };
             let [of_plain, of_general] = [(&mut plain, false), (&mut general, true)].map(|(replica, takes_notes)| {
                 let mut pending = PendingWrite::with_notes(env, takes_notes);
                 pending.is_direct = is_direct;
@@ -221,7 +233,7 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
     for seed in seeds::range(450) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let usual = KINDS[rng.usize(..8).saturating_sub(2)];
-        let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false)));
+        let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false).with_history(seed % 2 == 0)));
         let [mut packed_copy, mut listed_copy] = [(); 2].map(|()| Replica::of(actor(4), false));
         let mut unseen: [Vec<Vec<Change>>; 2] = Default::default();
         let mut now_ms = START_MS;
@@ -241,7 +253,7 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
                 let at_ms = (now_ms + 900).to_string();
                 ops = vec![(KEYS[0], Op::Apply(Write::Put(CellKind::Deadline, vec![("".into(), at_ms.into())])))];
             }
-            let env = WriteEnv { timestamp: Hlc(now_ms << 16 | step), wall_ms: now_ms, ..WriteEnv::TIMELESS };
+            let env = WriteEnv { timestamp: Hlc(now_ms << 16 | step), wall_ms: now_ms, ..CLIENTS };
             let [packed, listed] = [(packing, true), (listing, false)].map(|(replica, packs)| {
                 let mut pending = PendingWrite::new(env);
                 packs.then(|| pending.set_delta(Box::default()));

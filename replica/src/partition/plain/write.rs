@@ -3,6 +3,7 @@
 mod collection;
 mod counter;
 mod feed;
+mod history;
 mod patch;
 mod remote;
 mod ttl;
@@ -16,7 +17,7 @@ use crate::error::StoreError;
 use crate::id::Dot;
 use crate::message::Change;
 use crate::model::place::{CellKind, Place, PlaceRef, dot_digest};
-use crate::operation::{Write, Written};
+use crate::operation::{Failure, Write, Written};
 use crate::pack::delta::PlainChange;
 use crate::pack::key::only_value;
 use crate::pack::plain::{self, Payload, Single};
@@ -65,6 +66,8 @@ pub(in crate::partition) struct PlainWrite<'w, 's> {
     large_cells_delta: i64,
     /// Whether it has stored cells since the key's record.
     is_unsaved: bool,
+    /// Whether the history keeps every write of the key. Only [`PlainWrite::write`] makes such an entry.
+    needs_entry: bool,
 }
 
 /// A key as its record was last stored.
@@ -102,11 +105,8 @@ impl<'w, 's> PlainWrite<'w, 's> {
         key: &'w [u8],
         pending: &'w mut PendingWrite,
     ) -> Result<Option<Self>, StoreError> {
-        // Only the general code keeps the versions of watched keys, and history.
+        // Only the general code keeps the versions of watched keys.
         if !pending.is_plain() || partition.caches.watches.has(key) {
-            return Ok(None);
-        }
-        if partition.keeps_write(key, pending.env.intent) {
             return Ok(None);
         }
         // It alone looks at contexts other than the clock, too.
@@ -117,6 +117,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             return Ok(None);
         }
         let before = OldKey::of(open);
+        let needs_entry = partition.keeps_write(key, pending.env.intent);
         Ok(Some(Self {
             partition,
             txn,
@@ -127,6 +128,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             grown_bytes: 0,
             large_cells_delta: 0,
             is_unsaved: false,
+            needs_entry,
         }))
     }
 
@@ -135,22 +137,19 @@ impl<'w, 's> PlainWrite<'w, 's> {
     pub(in crate::partition) fn write<'r>(
         &mut self,
         write: &'r Write,
-    ) -> Result<(Applied, Option<Cow<'r, Write>>), StoreError> {
+    ) -> Result<(Applied, Option<Cow<'r, Write>>), Failure> {
+        if self.needs_entry {
+            return self.write_with_entry(write);
+        }
         let whole = |applied: Option<Applied>| match applied {
             Some(applied) => (applied, None),
             None => (Applied::default(), Some(Cow::Borrowed(write))),
         };
         let (changed, left) = match write {
-            Write::Set(value) => return Ok(whole(self.set(value, None))),
+            Write::Set(value) => return Ok(whole(self.set_string(value, None))),
             Write::RemoveKey => return Ok(whole(self.remove_string())),
             Write::Increment(id, by) => return Ok(whole(self.increment(id, *by)?)),
-            Write::Put(CellKind::Deadline, cells) => {
-                let applied = match &cells[..] {
-                    [(name, text)] if name.0.is_empty() => self.expire(&text.0)?,
-                    _ => None,
-                };
-                return Ok(whole(applied));
-            }
+            Write::Put(CellKind::Deadline, cells) => return Ok(whole(self.put_ttl(cells)?)),
             Write::Put(CellKind::Member, _) => return Ok(whole(None)),
             Write::Put(kind, cells) => {
                 let cells = cells.iter().map(|(name, value)| (&name.0[..], Some(Payload::Value(&value.0))));
@@ -367,6 +366,11 @@ impl<'w, 's> PlainWrite<'w, 's> {
     /// Replaces the key with a string, and gives that a TTL.
     #[inline]
     pub(in crate::partition) fn set(&mut self, value: &[u8], expiry_ms: Option<u64>) -> Option<Applied> {
+        if self.needs_entry { None } else { self.set_string(value, expiry_ms) }
+    }
+
+    #[inline]
+    fn set_string(&mut self, value: &[u8], expiry_ms: Option<u64>) -> Option<Applied> {
         if !self.is_replaceable() {
             return None;
         }

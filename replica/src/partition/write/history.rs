@@ -1,6 +1,6 @@
 //! Collects what a write displaces in a key, and adds that to the partition's [history](crate::history).
 //!
-//! Only the general code does so. A plain key has no hidden value, and a key whose writes are all kept never counts as plain.
+//! This is the general code. A plain key has no hidden value, and a plain string makes its entries in [`plain`](crate::partition::plain).
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,6 +17,7 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, Failure, Found, Write};
 use crate::partition::Partition;
 use crate::partition::indexes::conflicts::may_have_siblings;
+use crate::partition::plain::{PlainKey, PlainWrite};
 use crate::partition::records::cursor::CellCursor;
 use crate::partition::records::open::{LoggedWrite, OpenCell, OpenKey};
 use crate::partition::records::walk::Start;
@@ -109,12 +110,7 @@ impl Partition {
     pub(in crate::partition) fn end_history(&self, open: &mut OpenKey, expiry_ms: Option<u64>, env: &WriteEnv) {
         let Some(logged) = open.logged.take() else { return };
         let LoggedWrite { cells, is_whole, sets_ttl } = *logged;
-        let cause = match open.intent {
-            Intent::Expire => Cause::Expiry,
-            Intent::Undo => Cause::Undo,
-            Intent::Redo => Cause::Redo,
-            _ => Cause::Write,
-        };
+        let cause = Cause::of_write(open.intent);
         // A removal that finds nothing is kept too. An undo must not bring back what a later command has meant to remove.
         if !cells.is_empty() || ((is_whole || sets_ttl) && cause != Cause::Expiry) {
             let cells = cells.into_values().collect();
@@ -241,11 +237,20 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
-        entries: Vec<HistoryEntry>,
+        entries: impl IntoIterator<Item = HistoryEntry>,
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         for entry in entries {
+            // The entry of a hidden value is named after that value, so another node may have written it already.
+            let is_new = entry.cause.section() == Section::Writes;
             let notes = entry.into_notes(key, self.mint());
+            if is_new && pending.is_direct {
+                let mut open = PlainKey::default();
+                if let Some(mut plain) = PlainWrite::open(self, txn, &mut open, HISTORY, pending)? {
+                    plain.put_new_notes(&notes);
+                    continue;
+                }
+            }
             self.write_history(txn, &Write::Put(CellKind::Note, notes), pending)?;
         }
         Ok(())
@@ -259,7 +264,10 @@ impl Partition {
     ) -> Result<(), Failure> {
         let mut own = PendingWrite::new(pending.env.for_history());
         self.write_key(txn, HISTORY, write, &mut own)?;
-        pending.changes.append(&mut own.changes);
+        if let Some(last) = own.changes.last() {
+            pending.last_event = Some((self.id, last.dot));
+        }
+        pending.add_hidden(own);
         Ok(())
     }
 
@@ -309,7 +317,7 @@ impl Partition {
         for flushed in Namespace::all().filter(|of| keeps_writes && is_flushed(*of)) {
             let entry =
                 HistoryEntry { is_whole: true, sets_ttl: true, ..self.history_entry(Cause::Write, &pending.env) };
-            self.put_history(txn, &HistoryName::key_of_flushes(flushed), vec![entry], pending)?;
+            self.put_history(txn, &HistoryName::key_of_flushes(flushed), [entry], pending)?;
         }
         Ok(())
     }

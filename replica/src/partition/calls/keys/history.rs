@@ -112,7 +112,7 @@ impl Keys<'_, '_> {
         let key = self.locate(key)?;
         let partition = self.partitions.current_mut();
         if partition.history.rules.is_on() {
-            partition.put_history(self.txn, &key, vec![entry], &mut own)?;
+            partition.put_history(self.txn, &key, [entry], &mut own)?;
         }
         self.end_write(own)
     }

@@ -152,7 +152,7 @@ impl Keys<'_, '_> {
     pub(super) fn write_plain<R>(
         &mut self,
         key: &[u8],
-        write: impl FnOnce(&mut PlainWrite<'_, '_>) -> Result<Option<R>, StoreError>,
+        write: impl FnOnce(&mut PlainWrite<'_, '_>) -> Result<Option<R>, Failure>,
     ) -> Result<Option<R>, Failure> {
         if self.access == Access::ReadOnly {
             return Err(Failure::LooksOnly);
@@ -206,10 +206,10 @@ impl Keys<'_, '_> {
     pub fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Result<(), Failure> {
         let set = |plain: &mut PlainWrite<'_, '_>| Ok(plain.set(value, expiry_ms).map(|applied| plain.count(applied)));
         if self.write_plain(key, set)?.is_none() {
-            self.apply_rest(key, &Write::Set(value.to_vec()))?;
+            self.apply(key, &Write::Set(value.to_vec()))?;
             if let Some(ms) = expiry_ms {
                 let text = ByteString(ms.to_string().into_bytes());
-                self.apply_rest(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), text)]))?;
+                self.apply(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), text)]))?;
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use crate::error::StoreError;
 use crate::id::Dot;
+use crate::model::feed;
 use crate::model::place::CellKind;
 use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
@@ -114,7 +115,7 @@ impl PlainWrite<'_, '_> {
     /// Returns whether the key is absent or a collection of this kind, whose cells can be changed.
     #[inline]
     pub(super) fn is_collection(&mut self, kind: CellKind) -> bool {
-        self.holds_cells_of(kind) && self.keeps_ttl()
+        !self.needs_entry && self.holds_cells_of(kind) && self.keeps_ttl()
     }
 
     #[inline]
@@ -125,11 +126,11 @@ impl PlainWrite<'_, '_> {
         }
     }
 
-    /// Returns whether the key is absent or a collection of this kind. Notes belong to a stream.
+    /// Returns whether the key is absent or a collection of this kind. Notes belong to a stream, or to the history.
     #[inline]
     pub(super) fn holds_cells_of(&mut self, kind: CellKind) -> bool {
         if kind == CellKind::Note {
-            return self.open.kind() == Some(CellKind::Entry);
+            return self.open.kind() == Some(CellKind::Entry) || self.key == feed::HISTORY;
         }
         self.assume_no_cells_if_absent();
         match self.open.kind() {

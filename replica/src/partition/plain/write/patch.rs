@@ -10,7 +10,7 @@ use crate::partition::records::large_value::LargeValue;
 impl PlainWrite<'_, '_> {
     /// Applies a patch, and leaves it empty. With `None` the caller still has it for the general code.
     pub(in crate::partition) fn patch(&mut self, patch: &mut Patch) -> Option<()> {
-        if self.open.head.cell_count > 0 || !self.is_replaceable() {
+        if self.needs_entry || self.open.head.cell_count > 0 || !self.is_replaceable() {
             return None;
         }
         self.open.buffer[0] = b'K';

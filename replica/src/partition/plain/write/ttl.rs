@@ -7,6 +7,7 @@ use super::{Applied, OldCell, PlainWrite};
 use crate::error::StoreError;
 use crate::id::{Actor, Dot};
 use crate::model::place::CellKind;
+use crate::operation::ByteString;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::plain::Ttl;
 use crate::wal::splice::MIN_SPLICED_BYTES;
@@ -40,9 +41,13 @@ impl PlainWrite<'_, '_> {
     }
 
     /// Gives an existing key a TTL. The general code does that without copying a large string.
-    pub(super) fn expire(&mut self, text: &[u8]) -> Result<Option<Applied>, StoreError> {
+    pub(super) fn put_ttl(&mut self, cells: &[(ByteString, ByteString)]) -> Result<Option<Applied>, StoreError> {
+        let [(name, text)] = cells else { return Ok(None) };
+        if !name.0.is_empty() {
+            return Ok(None);
+        }
         let env = &self.pending.env;
-        let ms = reading::parse_integer(text)
+        let ms = reading::parse_integer(&text.0)
             .and_then(|ms| u64::try_from(ms).ok())
             .filter(|ms| env.allows_per_value_ttls && *ms > env.wall_ms);
         let old = self.open.ttl;
