@@ -49,6 +49,7 @@ struct WorkerUsage {
     keys: AtomicU64,
     coordinated_keys: AtomicU64,
     is_checkpoint_behind: AtomicBool,
+    has_checkpoint_waiting: AtomicBool,
 }
 
 /// The shared state of a node's memory limit.
@@ -136,6 +137,22 @@ impl Memory {
         if was_behind.load(Relaxed) != is_behind && was_behind.swap(is_behind, Relaxed) != is_behind {
             self.workers_behind.fetch_add(if is_behind { 1 } else { usize::MAX }, Relaxed);
             self.checkpoint_done.notify_waiters();
+        }
+    }
+
+    /// Records whether a worker's next checkpoint waits for the one under way.
+    pub(crate) fn note_checkpoint_waiting(&self, worker: usize, is_waiting: bool) {
+        self.by_worker[worker].has_checkpoint_waiting.store(is_waiting, Relaxed);
+    }
+
+    /// Blocks the thread while a checkpoint waits for another, or for a while. Bulk work that pauses here never makes commands wait.
+    pub(crate) fn block_while_checkpoint_waits(&self) {
+        const POLL_TIME: Duration = Duration::from_millis(2);
+        let began = std::time::Instant::now();
+        while self.by_worker.iter().any(|usage| usage.has_checkpoint_waiting.load(Relaxed))
+            && began.elapsed() < MAX_CHECKPOINT_WAIT
+        {
+            std::thread::sleep(POLL_TIME);
         }
     }
 

@@ -153,6 +153,7 @@ impl Shard {
         }
         let is_behind = self.disk.is_behind(&self.core);
         node.memory.note_checkpoint_behind(worker, is_behind);
+        node.memory.note_checkpoint_waiting(worker, self.disk.has_checkpoint_waiting(&self.core));
         is_behind
     }
 }

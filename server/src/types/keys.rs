@@ -4,7 +4,6 @@ mod scan;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use replica::{Answer, ByteString, CellKind, Found, KeyHash, Namespace, Operation, PartitionId, Read, Request, Write};
 
@@ -375,7 +374,6 @@ fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<
 /// them. Then it goes on with the flush itself. Each partition comes with the start of its next page.
 fn remove_in_pages(mut partitions: Vec<(PartitionId, KeyHash)>, flush: Request, then: Step) -> Step {
     const PARTITIONS_AT_ONCE: usize = 8;
-    const CHECKPOINT_PAUSE: Duration = Duration::from_millis(10);
     if partitions.is_empty() {
         return then;
     }
@@ -394,8 +392,9 @@ fn remove_in_pages(mut partitions: Vec<(PartitionId, KeyHash)>, flush: Request, 
             }
         }
         // A local answer comes at once. The way through another thread ends the worker's turn, so that others and the disk get theirs.
-        let pause = if node.memory.awaits_checkpoint() { CHECKPOINT_PAUSE } else { Duration::ZERO };
-        Step::compute(true, node, move || std::thread::sleep(pause), |(), _| remove_in_pages(partitions, flush, then))
+        let host = Arc::clone(node);
+        let pause = move || host.memory.block_while_checkpoint_waits();
+        Step::compute(true, node, pause, |(), _| remove_in_pages(partitions, flush, then))
     })
 }
 

@@ -107,6 +107,11 @@ impl CoreDisk {
         self.has_log() && core.table_usage().dirty_bytes > BEHIND_FACTOR * self.max_dirty_bytes
     }
 
+    /// Returns whether the next checkpoint has its usual size already, and so waits for the one under way.
+    pub(crate) fn has_checkpoint_waiting(&self, core: &Core) -> bool {
+        self.has_log() && core.table_usage().dirty_bytes > self.max_dirty_bytes
+    }
+
     /// Makes the disk thread sync as soon as it has the log so far.
     pub(crate) fn request_sync(&mut self) {
         self.is_sync_requested = true;
