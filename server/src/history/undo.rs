@@ -1,16 +1,16 @@
 //! `DOT.UNDO`: gives a key the contents that it would have without some of its writes.
 //!
 //! Each cell is followed back to the last kept write that has set it. It gets the value that it had then, plus the kept increments
-//! since. If only increments are taken back, they are subtracted, so that concurrent ones stay.
+//! since, and those that were concurrent with a write that is taken back. If only increments are taken back, they are subtracted.
 
 mod timeline;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crdt::{Content, Decimal, Hlc, reading};
 use replica::{
-    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, OldCell, Read, Write,
+    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, NodeId, OldCell, Read, Write,
 };
 
 use crate::base::resp::Reply;
@@ -63,6 +63,8 @@ struct Trail<'e> {
     later_increments: usize,
     /// The times of those that are not kept, the latest first.
     undone_times: Vec<Hlc>,
+    /// Those that are not kept and the kept increments, each with its node, the latest first.
+    writes: Vec<(NodeId, &'e OldCell)>,
     /// The field after the latest kept write that has changed only its TTL, or `Some(None)` if that is the present one.
     with_kept_ttl: Option<Option<&'e Cell>>,
 }
@@ -70,14 +72,19 @@ struct Trail<'e> {
 fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
     let mut trails = BTreeMap::<_, Trail<'_>>::new();
     for Event { entry, is_kept, .. } in events {
-        for OldCell { id, live, added, keeps_value } in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
+        for cell in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
+            let OldCell { id, live, added, keeps_value } = cell;
             let trail = trails.entry(id).or_default();
             match (is_kept, added) {
                 _ if trail.has_ended => {}
                 (true, None) if *keeps_value => _ = trail.with_kept_ttl.get_or_insert(trail.before_earliest),
                 (true, None) => trail.has_ended = true,
-                (true, Some(by)) => trail.kept_increments.push(by),
+                (true, Some(by)) => {
+                    trail.kept_increments.push(by);
+                    trail.writes.push((entry.node, cell));
+                }
                 (false, _) => {
+                    trail.writes.push((entry.node, cell));
                     trail.before_latest.get_or_insert(live);
                     trail.before_earliest = Some(live);
                     trail.undone_times.push(entry.at);
@@ -103,6 +110,39 @@ impl Trail<'_> {
             values.insert(*dot, value.clone());
         }
         values
+    }
+
+    /// Returns the sum of the increments that the other side of a netsplit has made before an undone write has set the cell.
+    ///
+    /// That write has not seen them, so they are not in the old value, and their entries may be older than the undo looks. But they
+    /// have survived it. So they are the increments that the cell has had since, less those of later entries.
+    fn concurrent_increments(&self, now: &Cell) -> Option<Decimal> {
+        let is_set = |cell: &OldCell| cell.added.is_none() && !cell.keeps_value;
+        let earliest = self.writes.iter().rposition(|(_, cell)| is_set(cell))?;
+        let (setter, later) = (self.writes[earliest].0, &self.writes[..earliest]);
+        let before_later_sets = later.iter().filter(|(_, cell)| is_set(cell)).map(|(_, cell)| &cell.live);
+
+        let mut sum = Decimal::default();
+        let mut counting_nodes = BTreeSet::new();
+        for cell in before_later_sets.chain([now]) {
+            sum = sum.checked_add(reading::tallies(cell).value())?;
+            let tallies = cell.iter().filter(|(_, value)| matches!(value.content, Content::Tally(_)));
+            counting_nodes.extend(tallies.map(|(dot, _)| dot.actor.node));
+        }
+        for (node, cell) in later {
+            // An amount that is no decimal makes no tally.
+            let Some(amount) = cell.added.as_ref().and_then(|it| String::from_utf8_lossy(&it.0).parse().ok()) else {
+                continue;
+            };
+            // A move between slots turns tallies into values, and then the difference means nothing.
+            if !counting_nodes.contains(node) {
+                return None;
+            }
+            sum = sum.checked_sub(amount)?;
+        }
+        // A write has seen all that its own node did before.
+        let may_be_concurrent = counting_nodes.iter().any(|node| *node != setter);
+        (may_be_concurrent && sum != Decimal::default()).then_some(sum)
     }
 }
 
@@ -140,6 +180,7 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
 
     let mut restored = Vec::new();
     let mut increments = Vec::new();
+    let mut concurrent_increments = Vec::new();
     let mut kept_ttls = Vec::new();
     for (id, trail) in trails(events) {
         let Some(before) = trail.before_earliest else { continue };
@@ -148,6 +189,7 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
             continue;
         }
         let now = keys.stored_cell(key, id)?;
+        concurrent_increments.extend(trail.concurrent_increments(&now.live).map(|sum| (id, sum)));
         let concurrent = trail.concurrent_values(&now.live);
         let state_of = |live: &Cell| CellState { live: live.clone(), ..CellState::default() };
         let old = state_of(if concurrent.is_empty() { before } else { &concurrent });
@@ -176,6 +218,9 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
     kept_ttls.into_iter().try_for_each(|(id, at_ms)| keys.expire_field(key, &id.name, at_ms))?;
     for (id, amounts, sign) in increments {
         add_all(key, id, &amounts, sign, keys)?;
+    }
+    for (id, sum) in concurrent_increments {
+        add_all(key, id, &[&sum.to_string().into()], Sign::Plus, keys)?;
     }
     set_expiry(key, expiry_ms, keys)
 }
