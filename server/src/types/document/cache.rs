@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::base::config::Config;
-use crate::types::document::hidden::{HiddenValue, lost_notes};
+use crate::types::document::hidden::{HiddenValue, lost_in_edit, lost_in_upload, notes_of};
 use crate::types::document::{Absence, DEVICES, Document, Limit, absence, failure, overhead_bytes};
 
 /// The estimated memory of a typed document's state, per stored byte.
@@ -235,7 +235,7 @@ impl OpenDocument<'_> {
         self.write(is_limited, keys, make)?.map_err(failure)?;
         // Such a change makes no conflict, so a document without any is not searched again.
         let after = if before.is_empty() { Vec::new() } else { HiddenValue::all_in(&self.hub) };
-        keys.keep_hidden_notes(self.key, lost_notes(&before, &after, &self.hub), is_removal)?;
+        keys.keep_hidden_notes(self.key, notes_of(&lost_in_edit(&before, &after, &self.hub)), is_removal)?;
         self.document.hidden = Some(after);
         Ok(())
     }
@@ -248,6 +248,12 @@ impl OpenDocument<'_> {
         is_checked: bool,
         keys: &mut Keys<'_, '_>,
     ) -> Result<Result<Merged, Problem>, Failure> {
+        // The type of a typed document says itself what a concurrent write hides, and an entry could not be restored into it.
+        let hidden = match self.document.hidden.take() {
+            _ if self.hub.is_typed() => Vec::new(),
+            Some(known) => known,
+            None => HiddenValue::all_in(&self.hub),
+        };
         let is_new = self.adopt(request.lives());
         let had_devices = std::mem::replace(&mut self.document.has_devices, true);
         let mut outcome = (Vec::new(), None);
@@ -268,10 +274,25 @@ impl OpenDocument<'_> {
             Ok(Ok(part.and(it.hub.repair(author, keys.now_ms()).map_err(failure)?)))
         })?;
         self.document.has_devices = had_devices;
-        match stored {
-            Ok(()) => self.claim(keys).map(|()| Ok(outcome)),
-            Err(problem) => Ok(Err(problem)),
+        if let Err(problem) = stored {
+            return Ok(Err(problem));
         }
+        if !hidden.is_empty() {
+            self.keep_lost_in_upload(&hidden, keys)?;
+        }
+        self.claim(keys).map(|()| Ok(outcome))
+    }
+
+    /// Adds the hidden values that an upload has displaced to the history. An app need not have shown their conflicts.
+    fn keep_lost_in_upload(&mut self, before: &[HiddenValue], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        let after = HiddenValue::all_in(&self.hub);
+        let (replaced, removed): (Vec<_>, Vec<_>) = lost_in_upload(before, &after, &self.hub)
+            .into_iter()
+            .partition(|value| self.hub.json().at(&value.path).is_some());
+        keys.keep_hidden_notes(self.key, notes_of(&replaced), false)?;
+        keys.keep_hidden_notes(self.key, notes_of(&removed), true)?;
+        self.document.hidden = Some(after);
+        Ok(())
     }
 
     /// Creates the document for a device, without contents, unless it exists.

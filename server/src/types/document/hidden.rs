@@ -72,14 +72,18 @@ impl HiddenValue {
         ([NOTE, place.as_bytes()].concat().into(), self.text.as_bytes().into())
     }
 
-    /// Returns its place without indexes, which other edits shift, and its value.
+    /// Returns its path without indexes, which other edits shift.
+    fn place(&self) -> Vec<&PathSegment> {
+        self.path.iter().filter(|it| !matches!(it, PathSegment::Index(_))).collect()
+    }
+
     fn identity(&self) -> (Vec<&PathSegment>, &str) {
-        (self.path.iter().filter(|it| !matches!(it, PathSegment::Index(_))).collect(), &self.text)
+        (self.place(), &self.text)
     }
 }
 
-/// Returns the notes of the values that were hidden before an edit, and now are neither hidden nor shown.
-pub(super) fn lost_notes(before: &[HiddenValue], after: &[HiddenValue], hub: &Hub) -> Vec<(ByteString, ByteString)> {
+/// Returns the values that were hidden before an edit, and now are neither hidden nor shown.
+pub(super) fn lost_in_edit<'v>(before: &'v [HiddenValue], after: &[HiddenValue], hub: &Hub) -> Vec<&'v HiddenValue> {
     let mut left = BTreeMap::<_, usize>::new();
     after.iter().for_each(|value| *left.entry(value.identity()).or_default() += 1);
     let shows = |value: &HiddenValue| {
@@ -90,10 +94,30 @@ pub(super) fn lost_notes(before: &[HiddenValue], after: &[HiddenValue], hub: &Hu
     for value in before {
         match left.get_mut(&value.identity()) {
             Some(count @ 1..) => *count -= 1,
-            _ => lost.extend((!shows(value)).then(|| value.to_note())),
+            _ if shows(value) => {}
+            _ => lost.push(value),
         }
     }
     lost
+}
+
+/// As [`lost_in_edit`], for the upload of a device.
+pub(super) fn lost_in_upload<'v>(before: &'v [HiddenValue], after: &[HiddenValue], hub: &Hub) -> Vec<&'v HiddenValue> {
+    let mut lost_by_place = BTreeMap::<_, isize>::new();
+    for (values, change) in [(before, 1), (after, -1)] {
+        for value in values {
+            *lost_by_place.entry(value.place()).or_default() += change;
+        }
+    }
+    let mut lost = lost_in_edit(before, after, hub);
+    // A device that has not seen the conflict edits the value that shows to it, and the place hides as many as before.
+    // And it drops a removed element only by a decision on that conflict, or with the array.
+    lost.retain(|value| lost_by_place[&value.place()] > 0 && !value.is_element);
+    lost
+}
+
+pub(super) fn notes_of(values: &[&HiddenValue]) -> Vec<(ByteString, ByteString)> {
+    values.iter().map(|value| value.to_note()).collect()
 }
 
 /// Returns the notes of the hidden values in a read of a whole key. A damaged document has none.

@@ -1,4 +1,4 @@
-//! Each saved edit of a document is live, was seen by the device that has deleted it, or is in the history.
+//! Each saved edit of a document is live, has shown on the device that has replaced or deleted it, or is in the history.
 
 use client::{Options, Status};
 use fastrand::Rng;
@@ -50,4 +50,43 @@ fn deletion_by_a_device_destroys_no_edit_that_it_has_not_seen() {
         let saved = saved.to_string();
         redis.until(&format!("JSON.GET {key}"), |value| value == saved);
     }
+}
+
+#[test]
+fn hidden_value_that_a_device_overwrites_is_kept_and_one_that_it_removes_is_not() {
+    let node = in_memory(&["--http", "127.0.0.1:0"]);
+    let mut redis = node.client();
+    let data = tempfile::tempdir().unwrap();
+    redis.run(r#"JSON.SET note $ {"kept":0,"removed":0,"other":0}"#);
+    let devices = ["ann", "bob"].map(|name| open(&data.path().join(name), Options::new([url(&node)]), "note"));
+    let [(_, hers), (_, his)] = &devices;
+    for (client, document) in &devices {
+        until(|| document.status() == Status::Synced && document.value().get("kept").is_some());
+        client.set_online(false);
+        until(|| document.status() == Status::Offline);
+    }
+    // Each device replaces its own first value, which has shown there.
+    for ((_, document), name) in devices.iter().zip(["ann", "bob"]) {
+        for value in ["first", name] {
+            document.edit(|doc| doc.key("kept").set(value)).unwrap();
+        }
+        document.edit(|doc| doc.key("removed").set(name)).unwrap();
+    }
+    devices.iter().for_each(|(client, _)| client.set_online(true));
+    until(|| [hers.status(), his.status()] == [Status::Synced, Status::Synced] && hers.value() == his.value());
+    // Equal values do not show that each has the other's edits, so each makes a last one.
+    for (writer, reader, number) in [(hers, his, 1), (his, hers, 2)] {
+        writer.edit(|doc| doc.key("other").set(number)).unwrap();
+        until(|| reader.value()["other"] == number);
+    }
+    assert!(entries(&mut redis, "note").is_empty());
+
+    let hidden = if hers.value()["kept"] == "ann" { r#""bob""# } else { r#""ann""# };
+    hers.edit(|doc| doc.key("kept").set("new")).unwrap();
+    hers.edit(|doc| doc.key("removed").remove()).unwrap();
+    until(|| his.value().get("removed").is_none());
+    let mut causes = Vec::from_iter(entries(&mut redis, "note").iter().map(|entry| entry["cause"].to_string()));
+    causes.sort();
+    assert_eq!(causes, [r#""deleted""#, r#""replaced""#]);
+    assert_eq!(kept_values(&mut redis, "note"), [hidden]);
 }
