@@ -71,11 +71,41 @@ fn copy_sources(stage: &Path) -> Outcome {
     Ok(())
 }
 
-/// Publishes the packages, each after those that it depends on. `try_packages` is their check.
+/// Publishes the packages that the registry lacks, each after those that it depends on. `try_packages` is their check.
 pub(crate) fn publish() -> Outcome {
     let stage = fresh(in_root("target/published"))?;
     copy_sources(&stage)?;
-    run(command("cargo publish --workspace --no-verify --allow-dirty --target-dir target").current_dir(&stage))
+    // Outside a workspace, cargo asks the registry.
+    let outside = outside_folder()?;
+    for (_, _, package) in CRATES {
+        let mut info = command(&format!("cargo info --quiet {package}@{VERSION}"));
+        if info.current_dir(&outside).output()?.status.success() {
+            println!("{package} {VERSION} is published already");
+        } else {
+            publish_one(package, &stage)?;
+        }
+    }
+    Ok(fs::remove_dir_all(outside)?)
+}
+
+/// The registry takes five new crates at once, and then one every ten minutes.
+fn publish_one(package: &str, stage: &Path) -> Outcome {
+    const PAUSE: Duration = Duration::from_mins(10);
+    const ATTEMPTS: usize = 3;
+    for _ in 0..ATTEMPTS {
+        let mut publish = command("cargo publish --no-verify --allow-dirty --target-dir target --package");
+        let output = publish.arg(package).current_dir(stage).output()?;
+        let log = String::from_utf8_lossy(&output.stderr);
+        eprint!("{log}");
+        if output.status.success() {
+            return Ok(());
+        }
+        if !log.contains("429 Too Many Requests") {
+            break;
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Err(format!("{package} was not published: run this again to go on with it").into())
 }
 
 /// Builds the packages in `target/packages`.
