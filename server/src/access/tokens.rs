@@ -56,9 +56,9 @@ impl Grant {
     /// Returns the grant of a device on a node without keys. It takes the claims of any token, so that a bucket's function can be
     /// developed there.
     pub(crate) fn unrestricted(token: Option<&str>) -> Self {
-        let decoded =
-            token.and_then(|token| jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(token).ok());
-        let claims = Value::Object(decoded.map(|token| token.claims).unwrap_or_default()).to_string().into();
+        let decoded: Option<Map<String, Value>> =
+            token.and_then(|token| jsonwebtoken::dangerous::insecure_decode_claims(token).ok());
+        let claims = Value::Object(decoded.unwrap_or_default()).to_string().into();
         let prefixes = Prefixes { write: vec![String::new()], ..Prefixes::default() };
         Self { user: String::new(), expires_ms: u64::MAX, prefixes, claims, key: None }
     }

@@ -1,16 +1,18 @@
 //! One key that verifies signatures, read from a JWK (RFC 7517) or a shared secret.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
-use serde::Deserialize as _;
+use std::sync::LazyLock;
+
+use data_encoding::Encoding;
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde::Deserialize;
 use serde_json::Value;
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::AnyRef;
 
 /// The shortest shared secret: the size of an HS256 signature.
 const MIN_SECRET_BYTES: usize = 32;
+/// The first byte of a point that has both coordinates (SEC 1).
+const UNCOMPRESSED_POINT: u8 = 4;
 
 /// A key with its one algorithm.
 #[derive(Clone)]
@@ -55,20 +57,26 @@ impl Key {
         if jwk["use"] == "enc" || operations.is_some_and(|all| all.iter().all(|it| it != "verify")) {
             return None;
         }
-        let usual = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-            ("oct", _) => Algorithm::HS256,
-            ("RSA", _) => Algorithm::RS256,
-            ("EC", Some("P-256")) => Algorithm::ES256,
-            ("EC", Some("P-384")) => Algorithm::ES384,
-            ("OKP", Some("Ed25519")) => Algorithm::EdDSA,
+        let number = |name: &str| from_base64(jwk[name].as_str()?.as_bytes());
+        let (usual, material, decoding_key) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+            ("oct", _) => (Algorithm::HS256, number("k")?, DecodingKey::from_secret(&number("k")?).ok()?),
+            ("RSA", _) => {
+                let [modulus, exponent] = [number("n")?, number("e")?];
+                let key = DecodingKey::from_rsa_raw_components(&modulus, &exponent);
+                (Algorithm::RS256, [modulus, exponent].concat(), key)
+            }
+            ("EC", Some(curve @ ("P-256" | "P-384"))) => {
+                let point = [vec![UNCOMPRESSED_POINT], number("x")?, number("y")?].concat();
+                let key = DecodingKey::from_ec_der(&point);
+                (if curve == "P-256" { Algorithm::ES256 } else { Algorithm::ES384 }, point, key)
+            }
+            ("OKP", Some("Ed25519")) => (Algorithm::EdDSA, number("x")?, DecodingKey::from_ed_der(&number("x")?)),
             _ => return None,
         };
-        let algorithm = jwk["alg"].as_str().map_or(Some(usual), |name| name.parse().ok())?;
-        let decoding = DecodingKey::from_jwk(&Jwk::deserialize(jwk).ok()?).ok()?;
-        let material = ["k", "n", "e", "x", "y"].map(|name| jwk[name].as_str().unwrap_or_default()).join(" ");
-        let fits = decoding.family().algorithms().contains(&algorithm);
+        let algorithm = jwk["alg"].as_str().map_or(Some(usual), algorithm_named)?;
+        let fits = decoding_key.family().algorithms().contains(&algorithm);
         let id = jwk["kid"].as_str().map(str::to_owned);
-        fits.then(|| Self { id, algorithm, decoding_key: decoding, material: material.into_bytes() })
+        fits.then_some(Self { id, algorithm, decoding_key, material })
     }
 
     /// Returns whether it is the public half of a key pair.
@@ -77,18 +85,46 @@ impl Key {
     }
 
     /// Returns the claims of a token that this key has signed. They are not checked.
-    pub(super) fn claims_of(&self, token: &str) -> Option<Value> {
-        let mut validation = Validation::new(self.algorithm);
-        validation.required_spec_claims.clear();
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        jsonwebtoken::decode(token, &self.decoding_key, &validation).ok().map(|decoded| decoded.claims)
+    pub(super) fn claims_of(&self, header: &Header, token: &str) -> Option<Value> {
+        let (signed, signature) = token.rsplit_once('.')?;
+        let is_signed = algorithm_named(&header.alg) == Some(self.algorithm)
+            && jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &self.decoding_key, self.algorithm).ok()?;
+        if !is_signed {
+            return None;
+        }
+        serde_json::from_slice(&from_base64(signed.split_once('.')?.1.as_bytes())?).ok()
     }
 }
 
+/// The header of a token. That of `jsonwebtoken` does not parse with the algorithm `Ed25519`.
+#[derive(Deserialize)]
+pub(super) struct Header {
+    pub(super) alg: String,
+    pub(super) kid: Option<String>,
+}
+
+impl Header {
+    pub(super) fn of(token: &str) -> Option<Self> {
+        let header: Self = serde_json::from_slice(&from_base64(token.split_once('.')?.0.as_bytes())?).ok()?;
+        algorithm_named(&header.alg).map(|_| header)
+    }
+}
+
+pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
+    // RFC 9864 names EdDSA after its curve.
+    if name == "Ed25519" { Some(Algorithm::EdDSA) } else { name.parse().ok() }
+}
+
+/// Decodes either alphabet, with or without padding. Issuers use all four.
 fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let unpadded = std::str::from_utf8(text).ok()?.trim_end_matches('=');
-    STANDARD_NO_PAD.decode(unpadded).or_else(|_| URL_SAFE_NO_PAD.decode(unpadded)).ok()
+    static BASE64: LazyLock<Encoding> = LazyLock::new(|| {
+        let mut specification = data_encoding::BASE64URL_NOPAD.specification();
+        specification.translate.from.push_str("+/");
+        specification.translate.to.push_str("-_");
+        specification.ignore.push('=');
+        specification.encoding().expect("the specification is valid")
+    });
+    BASE64.decode(text).ok()
 }
 
 fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
@@ -125,8 +161,10 @@ pub(super) fn check_secret(secret: &[u8]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use base64::engine::general_purpose::STANDARD;
-    use rcgen::PublicKeyData as _;
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+    use rcgen::{PublicKeyData as _, SigningKey as _};
+    use serde_json::json;
 
     use super::*;
 
@@ -146,6 +184,29 @@ mod tests {
         let set = format!(r#"{{"kty": "oct", "k": "{}"}}"#, URL_SAFE_NO_PAD.encode(&der));
         assert!(Key::all_in(set.as_bytes()).is_err_and(|why| why.contains("public key")));
         assert!(check_secret(b"issuer.example/.well-known/jwks.json").is_err_and(|why| why.contains("address")));
+    }
+
+    #[test]
+    fn key_verifies_in_any_base64_and_under_either_name_of_its_algorithm() {
+        let [pair, other] = [(); 2].map(|()| rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap());
+        let claims_of = |key: &Key, alg: &str, signer: &rcgen::KeyPair| {
+            let signed = [json!({"alg": alg}), json!({"sub": "ann"})].map(|it| URL_SAFE_NO_PAD.encode(it.to_string()));
+            let signed = signed.join(".");
+            let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signer.sign(signed.as_bytes()).unwrap()));
+            key.claims_of(&Header::of(&token)?, &token)
+        };
+        for base64 in [STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD] {
+            for alg in ["EdDSA", "Ed25519"] {
+                let jwk =
+                    json!({"kty": "OKP", "crv": "Ed25519", "alg": alg, "x": base64.encode(pair.public_key_raw())});
+                let key = &Key::all_in(jwk.to_string().as_bytes()).unwrap()[0];
+                for in_token in ["EdDSA", "Ed25519"] {
+                    assert_eq!(claims_of(key, in_token, &pair), Some(json!({"sub": "ann"})));
+                    assert_eq!(claims_of(key, in_token, &other), None);
+                }
+                assert_eq!([claims_of(key, "HS256", &pair), claims_of(key, "none", &pair)], [None, None]);
+            }
+        }
     }
 
     #[test]

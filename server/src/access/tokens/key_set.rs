@@ -4,13 +4,12 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jsonwebtoken::Header;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use ureq::http::Uri;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use crate::access::tokens::key::{Key, check_secret};
+use crate::access::tokens::key::{Header, Key, algorithm_named, check_secret};
 use crate::base::error::Error;
 use crate::base::os::files::{read_text, replace_durably};
 
@@ -105,12 +104,14 @@ impl State {
     }
 
     fn verify(&self, header: &Header, token: &str) -> Result<(Key, Value), String> {
-        if let Some(verified) = self.named_by(header).find_map(|key| key.claims_of(token).map(|it| (key.clone(), it))) {
+        if let Some(verified) =
+            self.named_by(header).find_map(|key| key.claims_of(header, token).map(|it| (key.clone(), it)))
+        {
             return Ok(verified);
         }
         match self.named_by(header).find(|key| key.id.is_some() && key.id == header.kid) {
-            Some(key) if key.algorithm != header.alg => {
-                Err(format!("the token uses {:?}, and the \"alg\" of its key is {:?}", header.alg, key.algorithm))
+            Some(key) if Some(key.algorithm) != algorithm_named(&header.alg) => {
+                Err(format!("the token uses {}, and the \"alg\" of its key is {:?}", header.alg, key.algorithm))
             }
             None if self.is_unreachable => {
                 Err("this node cannot fetch the keys of --sync-keys: see its log".to_owned())
@@ -197,7 +198,7 @@ impl KeySet {
 
     /// Returns the key that has signed a token, and the token's claims. An unknown key causes a fetch.
     pub(crate) async fn verify(&self, token: &str) -> Result<(Key, Value), String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
+        let header = Header::of(token).ok_or("the token is not a signed JWT")?;
         let mut states = self.state.subscribe();
         let verified = states.borrow_and_update().verify(&header, token);
         if verified.is_ok() || !self.has_url() {

@@ -21,6 +21,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use x509_cert::certificate::{CertificateInner, Raw, Version};
+use x509_cert::der::Decode as _;
 
 use crate::base::error::Error;
 use crate::base::net::address::resolved;
@@ -31,6 +33,9 @@ pub(crate) use certificates::Certificates;
 pub(crate) const TLS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The name for which node certificates must be issued.
 pub(crate) const NODE_NAME: &str = "dotted";
+
+const VERSION_1: &str = "it is a certificate of X.509 version 1, and version 3 is needed: put the line `subjectAltName=DNS:NAME` into a file, \
+    with the name that the other side expects, and sign the request again with `openssl x509 -req -extfile FILE`";
 
 /// A connection, encrypted or not.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
@@ -129,7 +134,7 @@ pub(crate) fn client_config(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Cl
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|why| unusable(ca, why))?.with_root_certificates(roots(ca)?);
     let Some((cert, key)) = own else { return Ok(config.with_no_client_auth()) };
-    config.with_client_auth_cert(chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))
+    config.with_client_auth_cert(own_chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))
 }
 
 /// Builds the acceptor for TLS and HTTPS clients. Returns `None` if no certificate is configured.
@@ -152,7 +157,7 @@ fn acceptor(cert: &Path, key: &Path, ca_of_clients: Option<&PathBuf>) -> Result<
     };
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|why| unusable(cert, why))?.with_client_cert_verifier(verifier);
-    let config = config.with_single_cert(chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))?;
+    let config = config.with_single_cert(own_chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
@@ -165,6 +170,15 @@ fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let certificates = certificates.map_err(|why| unusable(path, why))?;
     if certificates.is_empty() { Err(unusable(path, "it contains no certificate")) } else { Ok(certificates) }
+}
+
+/// Reads the chain that this side presents. Unlike that of a CA, its first certificate must be of version 3.
+fn own_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let chain = chain(path)?;
+    if CertificateInner::<Raw>::from_der(&chain[0]).is_ok_and(|own| own.tbs_certificate().version() != Version::V3) {
+        return Err(unusable(path, VERSION_1));
+    }
+    Ok(chain)
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {

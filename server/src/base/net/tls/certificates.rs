@@ -227,6 +227,25 @@ mod tests {
     }
 
     #[test]
+    fn certificate_of_version_1_is_refused_with_the_remedy() {
+        const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
+        let directory = tempfile::tempdir().expect("a directory");
+        let key = KeyPair::generate().expect("a key");
+        let mut der = CertificateParams::default().self_signed(&key).expect("a certificate").der().to_vec();
+        let at = memchr::memmem::find(&der, &VERSION_3).expect("it names its version");
+        der[at + VERSION_3.len() - 1] = 0;
+        let text = data_encoding::BASE64_MIME.encode(&der);
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{text}-----END CERTIFICATE-----\n");
+        let options = TlsOptions {
+            tls_cert: Some(write(directory.path(), "own.pem", &pem)),
+            tls_key: Some(write(directory.path(), "own.key", &key.serialize_pem())),
+            ..TlsOptions::default()
+        };
+        let why = Certificates::new(&options).err().expect("it is refused").to_string();
+        assert!(why.contains("version 1") && why.contains("-extfile"), "{why}");
+    }
+
+    #[test]
     fn expiry_warning_starts_30_days_ahead() {
         let expiry_of = |days: u64| CertificateExpiry {
             audience: "nodes",
