@@ -41,6 +41,7 @@ use crate::access::cluster_users::{ClusterUsers, Entry, State};
 use crate::access::last_load::LastLoad;
 use crate::access::layers::{Definitions, Layers};
 use crate::base::config::ServeOptions;
+use crate::base::config::sources::Origin;
 use crate::base::error::Error;
 
 /// The user of unauthenticated connections.
@@ -98,8 +99,7 @@ impl Acl {
             last_load: Mutex::new(last_load),
             log: AclLog::default(),
         };
-        if let Some(path) = &acl.file {
-            let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
+        if let Some((loaded, path)) = users_in_files(options)? {
             acl.apply_file(loaded, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
             // An old flag may be outdated by `ACL SETUSER` and `ACL SAVE`, which must not keep the node from starting.
             if acl.hides_requirepass() && last_hash != acl.requirepass_hash() {
@@ -359,6 +359,20 @@ impl Acl {
         drop(guard);
         self.finish_load();
         Ok(())
+    }
+}
+
+/// Returns the users of the ACL file or of the configuration file, with its path.
+fn users_in_files(options: &ServeOptions) -> Result<Option<(Definitions, &Path)>, Error> {
+    match (&options.aclfile, options.user_lines.first()) {
+        (Some(_), Some((_, origin))) => {
+            Err(Error::Setting(origin.to_string(), "aclfile is set too: keep all users in one of the two".to_owned()))
+        }
+        (Some(path), None) => Ok(Some((file::read(path).map_err(|why| Error::Acl(path.clone(), why))?, path))),
+        (None, Some((_, Origin::File(path, _)))) => {
+            Ok(Some((file::read_user_lines(&options.user_lines)?, Path::new(path))))
+        }
+        (None, _) => Ok(None),
     }
 }
 

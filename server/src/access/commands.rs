@@ -6,21 +6,24 @@ use crate::access::catalog::{CATEGORIES, Catalog, CommandId, MAX_COMMANDS, categ
 pub(crate) const UNKNOWN: &str = "Unknown command or category name in ACL";
 const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
 
-/// Redis 7 commands that Dotted lacks. Rules about them are accepted and ignored, so that Redis ACL files load.
-const IN_REDIS_ONLY: [&str; 12] = [
-    "debug",
-    "failover",
-    "lolwut",
-    "migrate",
-    "pfdebug",
-    "pfselftest",
-    "psync",
-    "replconf",
-    "replicaof",
-    "restore-asking",
-    "slaveof",
-    "sync",
-];
+/// The commands and categories of Redis 8, its modules and Valkey 9 that Dotted lacks. Rules about them are accepted and have no
+/// effect, so that their ACL files load. A name that ends in `*` is a prefix.
+const IN_REDIS_ONLY: &str = "
+    @array @bloom @cms @cuckoo @search @tdigest @timeseries @topk @vectorset
+    bf.* cf.* cms.* ft.* tdigest.* topk.* ts.*
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring arscan arseek arset
+    vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim
+    clusterscan commandlog debug failover hotkeys increx lolwut migrate pfdebug pfselftest psync replconf replicaof restore-asking slaveof
+    sync trimslots xcfgset xidmprecord xnack
+    client|capa client|import-source cluster|* latency|graph memory|malloc-stats module|* script|debug script|show";
+
+fn is_in_redis_only(name: &str) -> bool {
+    let command = name.split('|').next().unwrap_or_default();
+    IN_REDIS_ONLY.split_whitespace().any(|known| match known.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => known == name || known == command,
+    })
+}
 
 /// The target of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,14 +88,15 @@ impl Commands {
         if text.matches('|').count() > 1 {
             return Err(FIRST_ARGUMENT);
         }
-        if IN_REDIS_ONLY.contains(&text.split('|').next().unwrap_or_default()) {
-            return Ok(());
-        }
         let target = match text.strip_prefix('@') {
-            Some(name) => Target::Category(category(name).ok_or(UNKNOWN)?),
-            None => Target::Command(catalog.find(&text).ok_or(UNKNOWN)?),
+            Some(name) => category(name).map(Target::Category),
+            None => catalog.find(&text).map(Target::Command),
         };
-        self.add_rule(effect, target);
+        match target {
+            Some(target) => self.add_rule(effect, target),
+            None if is_in_redis_only(&text) => {}
+            None => return Err(UNKNOWN),
+        }
         Ok(())
     }
 
@@ -181,7 +185,7 @@ mod tests {
 
     #[test]
     fn rule_for_a_redis_only_command_is_accepted_and_ignored() {
-        for text in ["-debug", "+replicaof", "-debug|sleep"] {
+        for text in ["-debug", "+replicaof", "-debug|sleep", "-@search", "-FT.SEARCH", "-cluster|meet"] {
             assert_eq!(with_rules(&["+@all", text]), with_rules(&["+@all"]), "{text}");
         }
     }
@@ -189,7 +193,7 @@ mod tests {
     #[test]
     fn no_existing_command_is_listed_as_redis_only() {
         assert!(!allows(&with_rules(&["+@all", "-move"]), "move"));
-        assert!(super::IN_REDIS_ONLY.iter().all(|name| super::Catalog::get().find(name).is_none()));
+        assert!(super::IN_REDIS_ONLY.split_whitespace().all(|name| super::Catalog::get().find(name).is_none()));
     }
 
     #[test]

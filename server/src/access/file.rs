@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::access::user::{Definition, User};
+use crate::base::config::sources::Origin;
+use crate::base::error::Error;
 use crate::base::os::files;
 
 /// Parses the file. If any line is invalid, returns the errors of all invalid lines.
@@ -35,10 +37,24 @@ pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> 
     Err(format!("{} {why}", errors.join(". ")))
 }
 
+/// Parses the `user` lines of a configuration file.
+pub(super) fn read_user_lines(lines: &[(String, Origin)]) -> Result<BTreeMap<String, Definition>, Error> {
+    let mut users = BTreeMap::new();
+    for (line, origin) in lines {
+        let invalid = |why: String| Error::Setting(origin.to_string(), why);
+        let (name, definition) = parse_user(format!("user {line}").as_bytes()).map_err(invalid)?;
+        if users.insert(name.clone(), definition).is_some() {
+            return Err(invalid(format!("the user {name} is defined twice")));
+        }
+    }
+    Ok(users)
+}
+
 fn parse_user(line: &[u8]) -> Result<(String, Definition), String> {
     let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
-    let [b"user", name, rules @ ..] = &words[..] else {
-        return Err("should start with user keyword followed by the username.".to_owned());
+    let (name, rules) = match &words[..] {
+        [keyword, name, rules @ ..] if keyword.eq_ignore_ascii_case(b"user") => (name, rules),
+        _ => return Err("should start with user keyword followed by the username.".to_owned()),
     };
     let name = std::str::from_utf8(name).map_err(|_| "the username is not valid UTF-8.")?;
     let mut definition = Definition::default();

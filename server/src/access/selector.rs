@@ -12,6 +12,8 @@ const REDUNDANT_KEY: &str = "Adding a pattern after the * pattern (or the 'allke
 const REDUNDANT_CHANNEL: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
     effect. Try 'resetchannels' to start with an empty list of channels";
 
+const DATABASES: &str = "Dotted cannot limit a user to some databases: use key patterns, or deny SELECT";
+
 /// The selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selector {
@@ -56,6 +58,9 @@ impl Selector {
             b"resetchannels" => self.channels = Patterns::default(),
             b"allcommands" => self.commands = Commands::new(Effect::Allow),
             b"nocommands" => self.commands = Commands::new(Effect::Forbid),
+            // Valkey writes it for every user whom it does not limit to some databases.
+            b"alldbs" => {}
+            limit if limit == b"resetdbs" || limit.starts_with(b"db=") => return Err(DATABASES),
             _ if rule.iter().any(is_blank) => return Err(SYNTAX),
             _ => return self.apply_prefixed(rule),
         }

@@ -253,7 +253,7 @@ pub struct ServeOptions {
     /// limit for so many seconds. 0: no limit.
     #[arg(long, default_value = "pubsub 32mb 8mb 60", value_name = "CLASS HARD SOFT SECONDS ..")]
     pub client_output_buffer_limit: OutputLimits,
-    /// The names under which SENTINEL MASTERS lists this node, separated by commas.
+    /// The names under which SENTINEL MASTERS lists the master, separated by commas.
     #[arg(long, default_value = "mymaster", value_name = "NAMES", value_parser = Label)]
     pub sentinel_master: String,
     /// The node's name in logs, replies and tools [default: the name it was last given, or else its peer address].
@@ -360,6 +360,9 @@ pub struct ServeOptions {
     /// The Redis settings that were given and have no effect, with their values.
     #[arg(skip)]
     pub ignored: Vec<(String, String)>,
+    /// The `user` lines of a `redis.conf`, without that word, each with its place.
+    #[arg(skip)]
+    pub user_lines: Vec<(String, sources::Origin)>,
 }
 });
 

@@ -1,4 +1,4 @@
-//! Imports AOF files, and RDB files of an unknown version, by loading them into a temporary redis-server. The original
+//! Imports AOF files, and RDB files with an unknown type, by loading them into a temporary redis-server. The original
 //! files are not changed.
 
 use std::fs::{File, Permissions};

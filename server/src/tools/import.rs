@@ -9,10 +9,10 @@ use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::base::error::Error;
-use crate::tools::client::{Address, Client, ServerOptions, info_field, text};
+use crate::tools::client::{Address, Client, ServerOptions, field, info_field, text};
 use crate::tools::copy::{Losses, OnExisting, Outcome, Selection, ServerSink, copy, copy_snapshot};
 use crate::tools::tls::Trust;
-use crate::tools::{dump_file, follow};
+use crate::tools::{cluster, dump_file, follow};
 use crate::types::rdb::{Snapshot, Unreadable};
 
 /// The flags of `dotted import`.
@@ -204,10 +204,8 @@ fn cluster_of(client: &mut Client) -> Option<String> {
 /// Returns whether `other` lists `one` as a member. The cluster id is not enough, as two halves that have removed each
 /// other still share it. Returns true if the user may not run the commands.
 fn is_member(one: &mut Client, other: &mut Client) -> bool {
-    let id = one.call_line("CLUSTER MYID").map(|id| text(&id));
-    let members = other.call_line("CLUSTER NODES").map(|nodes| text(&nodes));
-    match (id, members) {
-        (Ok(id), Ok(members)) => members.lines().any(|line| line.starts_with(&id)),
+    match (cluster::id_of(one), cluster::layout_of(other)) {
+        (Ok(id), Ok(layout)) => cluster::nodes(&layout).iter().any(|node| field(node, "id") == id),
         _ => true,
     }
 }

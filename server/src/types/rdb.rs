@@ -17,9 +17,10 @@ use crate::base::resp::{Reply, parse_float};
 use crate::pipeline::group::dump::{Contents, Dump};
 use crate::types::rdb::input::{CHECKSUM, Input};
 
-/// The versions of Redis up to 8.8, and the first of Valkey's own. Type 22 differs between them.
-const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 1..=14;
+/// The first of Valkey's own versions. A new version only adds types and opcodes, so any is read until it has an unknown one.
 const VALKEY_VERSION: u16 = 80;
+/// From this type on, Redis and Valkey give numbers their own meanings.
+const FIRST_DIVERGENT_TYPE: u8 = 22;
 
 /// The reason why RDB data cannot be read.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl<R: Read> Snapshot<R> {
         let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         let version = version.ok_or(Unreadable::Damaged("it does not start with REDIS or VALKEY"))?;
-        is_known(version).then_some(Self { input, version }).ok_or(Unreadable::Unknown(format!("version {version}")))
+        Ok(Self { input, version })
     }
 
     /// Returns the next item. At the end it verifies the checksum, and has read nothing beyond it.
@@ -107,7 +108,7 @@ impl<R: Read> Snapshot<R> {
                 // The sizes of a slot.
                 0xf4 => input.skip_lengths(3)?,
                 // The name and the slot ranges of an import into a Valkey cluster.
-                0xf3 if self.version == VALKEY_VERSION => {
+                0xf3 if self.version >= VALKEY_VERSION => {
                     drop(input.string().and_then(|_| input.repeated(|it| it.skip_lengths(2)))?)
                 }
                 code @ 0xf0.. => return Err(Unreadable::Unknown(format!("the opcode {code}"))),
@@ -125,15 +126,11 @@ impl<R: Read> Snapshot<R> {
     }
 }
 
-fn is_known(version: u16) -> bool {
-    REDIS_VERSIONS.contains(&version) || version == VALKEY_VERSION
-}
-
-/// Returns the body and the version of a payload, if its checksum is right and its version is known.
+/// Returns the body and the version of a payload, if its checksum is right.
 fn verified(bytes: &[u8]) -> Option<(&[u8], u16)> {
     let (rest, checksum) = bytes.split_last_chunk()?;
     let (body, version) = rest.split_last_chunk().map(|(body, version)| (body, u16::from_le_bytes(*version)))?;
-    (CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum) && is_known(version)).then_some((body, version))
+    (CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum)).then_some((body, version))
 }
 
 fn unverified() -> Reply {
@@ -201,10 +198,11 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
             Contents::List(input.repeated(node)?.into_iter().flatten().collect())
         }
         20 => Contents::Set(packed::listpack(input)?),
-        15 | 19 | 21 | 26 | 27 => stream::read(kind, input)?,
-        22 if version == VALKEY_VERSION => Contents::hash(input.repeated(|input| {
+        FIRST_DIVERGENT_TYPE if version >= VALKEY_VERSION => Contents::hash(input.repeated(|input| {
             Ok((string(input)?, string(input)?, Some(input.u64_le()?).filter(|at_ms| *at_ms != u64::MAX)))
         })?),
+        FIRST_DIVERGENT_TYPE.. if version >= VALKEY_VERSION => return Err(unknown_type(kind)),
+        15 | 19 | 21 | 26 | 27 => stream::read(kind, input)?,
         22 | 24 => {
             // Each expiry time is 0 for none, or one more than its distance from the earliest. Release candidates of Redis
             // 7.4 wrote the types 22 and 23, without that.
@@ -221,8 +219,12 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
             };
             Contents::hash(groups(packed::listpack(input)?)?.into_iter().map(field).collect::<Parsed<_>>()?)
         }
-        _ => return Err(Unreadable::Unknown(format!("a value of type {kind}"))),
+        _ => return Err(unknown_type(kind)),
     }))
+}
+
+fn unknown_type(kind: u8) -> Unreadable {
+    Unreadable::Unknown(format!("a value of type {kind}"))
 }
 
 /// Splits items into groups of equal size.
@@ -254,6 +256,20 @@ mod tests {
     fn with_footer(body: &[u8]) -> Vec<u8> {
         let bytes = [body, &[11, 0]].concat();
         [&bytes[..], &CHECKSUM.checksum(&bytes).to_le_bytes()].concat()
+    }
+
+    #[test]
+    fn later_version_is_read_until_it_has_a_type_that_its_server_may_have_added() {
+        let first_key = |header: &str, kind: u8| {
+            let file = [header.as_bytes(), &[kind], b"\x01k\x01v\xff", &[0; 8]].concat();
+            let item = Snapshot::open(&file[..]).and_then(|mut snapshot| snapshot.next());
+            item.map(|item| matches!(item, Some(Item::Key(_, Some(_))))).map_err(|why| why.to_string())
+        };
+        for (header, unknown) in [("REDIS0015", 40), ("REDIS0042", 40), ("VALKEY081", 23), ("VALKEY080", 26)] {
+            assert_eq!(first_key(header, 0), Ok(true), "{header}");
+            let why = first_key(header, unknown).unwrap_err();
+            assert!(why.contains(&format!("type {unknown} in the key 'k'")), "{why}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixStream;
 
-use crate::support::{Client, Process, dotted, error_of, in_memory};
+use crate::support::{Client, Process, Redis, dotted, error_of, in_memory};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
@@ -78,5 +78,65 @@ fn command_lines_of_redis_start_with_the_settings_that_redis_would_have() {
     for (at, (flags, command, reply)) in cases.into_iter().enumerate() {
         let node = crate::support::Process::serve(&data.path().join(at.to_string()), flags);
         assert_eq!(node.client().run_all(command).trim_end(), reply.trim_end(), "{flags:?}");
+    }
+}
+
+#[test]
+fn user_lines_of_a_redis_conf_apply_or_are_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let file = data.path().join("redis.conf").display().to_string();
+    let start = |settings: &str| {
+        std::fs::write(&file, settings).unwrap();
+        Process::try_serve(&data.path().join("node"), &["--config", &file, "--in-memory"])
+    };
+    let node = start("user default off\r\nUSER app on >word ~app:* alldbs -@all +get -@search\r\n").unwrap();
+    let replies = node.client().run_all("GET app:1; AUTH app word; GET app:1; GET other");
+    assert!(replies.starts_with("NOAUTH") && replies.contains("OK; (nil); NOPERM"), "{replies}");
+    for (settings, why) in [
+        ("requirepass new\nuser default on nopass ~* &* +@all", "needs no password"),
+        ("requirepass new\nuser default on >old ~* &* +@all", "other passwords"),
+        ("aclfile users.acl\nuser app on", "aclfile is set too"),
+        ("user app on\nuser app off", "line 2"),
+        ("user app on db=1,2", "some databases"),
+        ("hide-user-data-from-log yes", "cannot be honoured"),
+        ("replica-serve-stale-data no", "strict-quorum"),
+    ] {
+        let said = start(settings).err().expect(settings);
+        assert!(said.contains(why), "{said}");
+    }
+}
+
+#[test]
+fn password_file_is_read_without_the_blanks_around_it() {
+    let data = tempfile::tempdir().unwrap();
+    let file = data.path().join("password");
+    std::fs::write(&file, "\u{feff}\r\n\tpass word  \r\n").unwrap();
+    let node = in_memory(&["--requirepass-file", file.to_str().unwrap()]);
+    assert_eq!(node.client().call(&["AUTH", "pass word"]), "OK");
+}
+
+/// The user has a rule for every command and category of that server.
+#[test]
+#[ignore = "needs redis-server, redis-server-8 and valkey-server"]
+fn users_and_settings_that_other_servers_have_written_are_read() {
+    for program in ["redis-server", "redis-server-8", "valkey-server"] {
+        let data = tempfile::tempdir().unwrap();
+        let file = data.path().join("redis.conf");
+        std::fs::write(&file, "").unwrap();
+        let server = Redis::start_with_file(program, data.path(), &file);
+        let mut client = server.client();
+        let categories = client.run("ACL CAT");
+        let commands = client.run("COMMAND LIST");
+        let rules =
+            categories.lines().map(|name| format!("-@{name}")).chain(commands.lines().map(|it| format!("-{it}")));
+        let user = format!("ACL SETUSER app on >word ~* +@all {} +get", Vec::from_iter(rules).join(" "));
+        assert_eq!(client.run_all(&format!("{user}; CONFIG SET maxmemory 100mb; CONFIG REWRITE")), "OK; OK; OK");
+        drop(server);
+
+        let node = Process::serve(&data.path().join("node"), &["--config", file.to_str().unwrap()]);
+        let mut client = node.client();
+        assert_eq!(client.call(&["AUTH", "pass word"]), "OK", "{program}");
+        let replies = client.run_all("CONFIG GET maxmemory; AUTH app word; GET k; SET k v");
+        assert!(replies.starts_with("maxmemory 104857600; OK; (nil); NOPERM"), "{program}: {replies}");
     }
 }

@@ -27,7 +27,7 @@ const IGNORED: &str = "
     bio_cpulist busy-reply-threshold client-default-resp client-query-buffer-limit cluster-*
     commandlog-* crash-* daemonize debug-context disable-thp dual-channel-replication-enabled dynamic-hz
     enable-debug-assert enable-debug-command enable-module-command enable-protected-configs events-per-io-thread
-    extended-redis-compatibility gopher-enabled hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz
+    extended-redis-compatibility gopher-enabled hash-max-* hash-seed hll-sparse-max-bytes hz
     ignore-warnings import-mode io-threads* jemalloc-bg-thread key-load-delay key-memory-histograms latency-* lazyexpire-*
     lazyfree-* lfu-* list-* loading-process-events-interval-bytes locale-collate log-timestamp-format logfile lookahead
     lua-enable-* lua-replicate-commands masterauth masteruser max-new-* maxmemory-eviction-tenacity maxmemory-samples
@@ -70,7 +70,11 @@ pub(crate) fn meaning(name: &str, value: &str) -> Option<Meaning> {
         }
         "unixsocketgroup" => unless_off("the socket belongs to the group of the process"),
         "rename-command" => Refused("use an ACL file (aclfile) to deny commands"),
-        "user" => Refused("move the user lines into an ACL file, and name it in aclfile"),
+        "user" => Refused("define users in the configuration file, in an ACL file (aclfile), or with ACL SETUSER"),
+        "hide-user-data-from-log" => unless_off("the log can name keys"),
+        "replica-serve-stale-data" | "slave-serve-stale-data" if boolean(value) == Some(false) => {
+            Refused("use strict-quorum, with which a node that is cut off refuses reads")
+        }
         "loadmodule" => Refused("Dotted has no modules"),
         "replicaof" | "slaveof" if value.is_empty() || value.eq_ignore_ascii_case("no one") => Ignored,
         "replicaof" | "slaveof" => {

@@ -86,8 +86,9 @@ impl ServeOptions {
             }
             let text = read_text(path).and_then(|text| std::io::read_to_string(&text[..]));
             let text = text.map_err(|why| Error::File(path.clone(), why))?;
-            let password = text.lines().next().filter(|line| !line.is_empty());
-            let empty = || invalid(&path.display().to_string(), "its first line has no password");
+            // Nobody sees the blanks around it in an editor.
+            let password = text.lines().map(str::trim).find(|line| !line.is_empty());
+            let empty = || invalid(&path.display().to_string(), "it has no password");
             self.requirepass = Some(password.ok_or_else(empty)?.to_owned());
         }
         if let Some(listen) = self.in_force.iter_mut().find(|setting| setting.name == "listen") {

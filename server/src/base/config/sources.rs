@@ -79,6 +79,7 @@ struct Line {
 pub(crate) struct File {
     lines: Vec<Line>,
     ignored: Vec<(String, String)>,
+    user_lines: Vec<(String, Origin)>,
 }
 
 fn settings(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
@@ -181,6 +182,8 @@ impl File {
             match name.as_str() {
                 "include" if depth == 0 => return Err(invalid(line, "the files include each other".to_owned())),
                 "include" => self.include(Path::new(&value), command, depth - 1)?,
+                // CONFIG REWRITE writes one for every user, also for `default`.
+                "user" => self.user_lines.push((value, Origin::File(shown.clone(), line))),
                 _ => {
                     self.set(name, value, Origin::File(shown.clone(), line), command).map_err(|it| invalid(line, it))?
                 }
@@ -223,6 +226,12 @@ impl File {
     #[must_use]
     pub(crate) fn ignored(&self) -> &[(String, String)] {
         &self.ignored
+    }
+
+    /// Returns the file's `user` lines, without that word.
+    #[must_use]
+    pub(crate) fn user_lines(&self) -> &[(String, Origin)] {
+        &self.user_lines
     }
 
     /// Returns the file's settings as flags, omitting defaults and those set on the command line or in the environment.

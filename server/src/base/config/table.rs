@@ -25,8 +25,8 @@ macro_rules! with_table {
                 /// For a transaction with keys in several slots of a cluster. 2: it gathers them as a script does, or
                 /// fails with CROSSSLOT. 1: it runs as one batch per partition, and is not atomic. 0: it is rejected.
                 cross_slot_transactions as cross_slot: Switch, "0|1|2", 2, 0..=2;
-                /// 1: INFO reports cluster_enabled:1, which redis-cli --cluster check requires but standalone clients
-                /// may reject. 0: it reports cluster_enabled:0.
+                /// 1: answer CLUSTER and report cluster_enabled:1, for clients in cluster mode. 0: answer as a single Redis
+                /// does, so that clients which find out the mode by themselves allow every command.
                 announce_cluster: Switch, "0|1", 0, 0..=1;
                 /// The maximum number of bytes that this node holds as a stand-in for unreachable owners.
                 stand_in_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;

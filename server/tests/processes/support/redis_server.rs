@@ -22,8 +22,19 @@ impl Redis {
     }
 
     pub(crate) fn start_with_password(program: &str, data: &Path, password: Option<&'static str>) -> Self {
-        let port = free_port().to_string();
+        Self::run(Command::new(program), data, password)
+    }
+
+    /// As [`Redis::start`], with a configuration file.
+    pub(crate) fn start_with_file(program: &str, data: &Path, file: &Path) -> Self {
         let mut command = Command::new(program);
+        command.arg(file);
+        Self::run(command, data, Some("pass word"))
+    }
+
+    fn run(mut command: Command, data: &Path, password: Option<&'static str>) -> Self {
+        let program = command.get_program().display().to_string();
+        let port = free_port().to_string();
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--dir"]).arg(data);
         if let Some(password) = password {
             command.args(["--requirepass", password]);
