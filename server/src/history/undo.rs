@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use crdt::{Content, Decimal, Hlc, reading};
 use replica::{
-    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, NodeId, OldCell, Read, Write,
+    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, NodeId, OldCell, Read,
+    Write,
 };
 
 use crate::base::resp::Reply;

@@ -202,8 +202,7 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
             let ops: Vec<_> =
                 (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
             let (is_direct, is_observed) = (is_alone && rng.bool(), rng.u8(..4) == 0);
-            let env =
-                WriteEnv { timestamp, wall_ms: now_ms, allows_per_value_ttls: seed % 16 > 1, ..CLIENTS };
+            let env = WriteEnv { timestamp, wall_ms: now_ms, allows_per_value_ttls: seed % 16 > 1, ..CLIENTS };
             let [of_plain, of_general] = [(&mut plain, false), (&mut general, true)].map(|(replica, takes_notes)| {
                 let mut pending = PendingWrite::with_notes(env, takes_notes);
                 pending.is_direct = is_direct;
@@ -233,7 +232,8 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
     for seed in seeds::range(450) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let usual = KINDS[rng.usize(..8).saturating_sub(2)];
-        let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false).with_history(seed % 2 == 0)));
+        let mut authors =
+            [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false).with_history(seed % 2 == 0)));
         let [mut packed_copy, mut listed_copy] = [(); 2].map(|()| Replica::of(actor(4), false));
         let mut unseen: [Vec<Vec<Change>>; 2] = Default::default();
         let mut now_ms = START_MS;

@@ -83,7 +83,7 @@ fn hidden_value_that_a_device_overwrites_is_kept_and_one_that_it_removes_is_not(
 
     let hidden = if hers.value()["kept"] == "ann" { r#""bob""# } else { r#""ann""# };
     hers.edit(|doc| doc.key("kept").set("new")).unwrap();
-    hers.edit(|doc| doc.key("removed").remove()).unwrap();
+    hers.edit(|doc| doc.remove("removed")).unwrap();
     until(|| his.value().get("removed").is_none());
     let mut causes = Vec::from_iter(entries(&mut redis, "note").iter().map(|entry| entry["cause"].to_string()));
     causes.sort();
