@@ -106,6 +106,26 @@ fn readme_transcript_of_a_conflict_has_its_output() {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
+fn quick_start_goes_on_when_any_node_is_killed() {
+    let data = tempfile::tempdir().unwrap();
+    let port = three_free_ports();
+    let _demo = start(data.path(), port, &[]);
+    let (_, section) = include_str!("../../../docs/start/quick-start.md").split_once("## Kill a node").unwrap();
+    let transcript = section.split("```").nth(1).unwrap().strip_prefix("console\n$ ").unwrap();
+    // The first step only finds the coordinator, which differs from one cluster to the next.
+    for step in transcript.split("\n$ ").skip(1) {
+        let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
+        let mut command = command.replace("redis-cli", "redis-cli --no-raw");
+        for node in 0..3 {
+            command = command.replace(&format!("-p {}", 7001 + node), &format!("-p {}", port + node));
+        }
+        let printed = stdout_of(&Command::new("sh").args(["-c", &command]).output().expect("sh runs"));
+        assert_eq!(printed.trim(), shown.trim(), "{command}");
+    }
+}
+
+#[test]
 #[ignore = "long: needs an optimized server"]
 fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
     let data = tempfile::tempdir().unwrap();
