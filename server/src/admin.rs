@@ -18,14 +18,13 @@ pub(crate) mod wait;
 
 use std::net::SocketAddr;
 
-use crate::admin::sentinel::failover::MasterNames;
 use crate::admin::settings::Settings;
 use crate::pipeline::Host;
 
 #[derive(Default)]
 pub(crate) struct State {
     settings: Settings,
-    master_names: MasterNames,
+    sentinel: sentinel::State,
     pub(crate) http_address: Option<SocketAddr>,
     /// The address for TLS clients.
     pub(crate) tls_address: Option<SocketAddr>,

@@ -191,6 +191,7 @@ fn parse() -> Result<Task, Error> {
     let mut task = Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task;
     if let (Task::Serve(options), Some((_, matches))) = (&mut task, matches.subcommand()) {
         options.in_force = sources::in_force(&serve, matches, first_pass, &file);
+        options.user_lines = file.user_lines().to_vec();
         options.ignored = [file.ignored(), &ignored].concat();
     }
     Ok(task)
@@ -230,9 +231,9 @@ fn run(task: Task) -> Result<(), Error> {
 fn serve(options: ServeOptions) -> Result<(), Error> {
     let stops_with_parent = options.stop_with_parent;
     let hangups = Hangups::caught()?;
-    let running = Node::start(options)?;
+    let (runtime, mut signals) = Signals::caught()?;
+    let running = signals.exit_during(&runtime, || Node::start(options))?;
     hangups.reload(Arc::clone(&running.node.host))?;
-    let signals = Signals::caught()?;
     let node = &running.node.host;
     let plain = admin::state(node).http_address.map(|at| ("http", at));
     let tls = admin::state(node).https_address.map(|at| ("https", at));
@@ -263,7 +264,7 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
             node.stop.notify_one();
         });
     }
-    running.node.wait_for_end(signals);
+    running.node.wait_for_end((runtime, signals));
     tracing::info!("shutdown complete: all acknowledged writes are on disk");
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         NO_KEYS,
         GROUP,
-        "Describes the nodes and the slots that they coordinate.",
+        "Describes the nodes and the slots that they coordinate. It needs announce-cluster 1.",
         cluster,
     )
     .with(Flags::DESCRIBES_NODE)
@@ -75,6 +75,11 @@ fn slot_ranges(node: &Host, session: &Session, view: &View) -> Vec<SlotRange> {
     ranges
 }
 
+/// Returns the mode that `INFO` and `HELLO` report.
+pub(super) fn mode(node: &Host) -> &'static str {
+    if node.config.announce_cluster.get() > 0 { "cluster" } else { "standalone" }
+}
+
 /// Forty hexadecimal digits, as clients expect.
 pub(crate) fn id_of(node: NodeId) -> String {
     format!("{:032x}00000000", node.0.as_u128())
@@ -87,6 +92,13 @@ fn host(member: &Member) -> String {
 }
 
 fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
+    // Some clients go into cluster mode at any other answer, and then refuse commands on several keys and other databases.
+    if node.config.announce_cluster.get() == 0 {
+        return Reply::error(
+            "ERR This instance has cluster support disabled: connect without cluster mode, or run DOT.CONFIG SET announce-cluster 1",
+        )
+        .into();
+    }
     let view = node.view();
     let sub = arguments.keyword(1);
     let slot_of = |at: usize| parse_integer(arguments.get(at)).and_then(|slot| u16::try_from(slot).ok());
@@ -94,7 +106,7 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -
         ("SLOTS", 2) => slots(&slot_ranges(node, session, &view), &view),
         ("SHARDS", 2) => shards(&slot_ranges(node, session, &view), &view),
         ("NODES", 2) => Reply::Verbatim(nodes(node, &slot_ranges(node, session, &view), &view)),
-        ("INFO", 2) => Reply::Verbatim(info(node, &view)),
+        ("INFO", 2) => Reply::Verbatim(info(&view)),
         ("REPLICAS" | "SLAVES" | "COUNT-FAILURE-REPORTS", 3) => {
             let is_known = view.members.current().any(|(id, _)| arguments.get(2) == id_of(*id).as_bytes());
             match is_known {
@@ -185,16 +197,15 @@ fn nodes(node: &Host, ranges: &[SlotRange], view: &View) -> String {
     text
 }
 
-fn info(node: &Host, view: &View) -> String {
+fn info(view: &View) -> String {
     let served = PartitionId::all().filter(|partition| view.coordinator(*partition).is_some()).count();
     let slots = served * usize::from(replica::SLOTS / replica::PARTITIONS);
     let state = if slots == usize::from(replica::SLOTS) { "ok" } else { "fail" };
     let members = view.members.current().count();
     format!(
-        "cluster_enabled:{}\r\ncluster_state:{state}\r\ncluster_slots_assigned:{}\r\ncluster_slots_ok:{slots}\r\n\
+        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{}\r\ncluster_slots_ok:{slots}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\ncluster_known_nodes:{members}\r\ncluster_size:{members}\r\n\
          cluster_current_epoch:{}\r\ncluster_my_epoch:0\r\n",
-        node.config.announce_cluster.get(),
         replica::SLOTS,
         usize::from(replica::SLOTS) - slots,
         view.members.version()

@@ -54,7 +54,12 @@ fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> S
     let mut template = partition_request(session, node, Operation::Census { with_ttls: true });
     template.quorum.nodes = Some(1);
     let requests = unknown.into_iter().map(|partition| Request { partition, ..template.clone() }).collect();
-    Step::ask_all(requests, move |answers, node| Reply::Verbatim(describe(node, &databases(known, &answers), &wanted)))
+    // Every node takes writes, and StackExchange.Redis sends none unless the role here is master. But ioredis leaves a node
+    // whose role here is not the one for which it has asked a sentinel. It accepts none.
+    let role = if session.client.has_library("ioredis") { None } else { Some("master") };
+    Step::ask_all(requests, move |answers, node| {
+        Reply::Verbatim(describe(node, &databases(known, &answers), &wanted, role))
+    })
 }
 
 /// Adds the censuses of partitions to the known counts. A script in a cluster reaches only one, and gets no counts.
@@ -73,7 +78,7 @@ fn is_wanted(section: &str, wanted: &[String]) -> bool {
     is_default || wanted.iter().any(|name| matches!(name.as_str(), "all" | "everything") || is_section(name))
 }
 
-fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String]) -> String {
+fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String], role: Option<&str>) -> String {
     let mut text = String::new();
     let mut section = |name: &str, lines: &[(&str, String)]| {
         if !is_wanted(name, wanted) {
@@ -94,7 +99,9 @@ fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
     section("Persistence", &if_wanted("Persistence", persistence));
     let errors = node.stats.errors();
     section("Stats", &stats(node, &errors));
-    section("Replication", &[("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]);
+    let mut replication = Lines::from_iter(role.map(|role| ("role", role.to_owned())));
+    replication.push(("connected_slaves", "0".to_owned()));
+    section("Replication", &replication);
     let [user, system] = cpu_times();
     section("CPU", &[("used_cpu_sys", format!("{system:.2}")), ("used_cpu_user", format!("{user:.2}"))]);
     let calls = all().filter(|_| is_wanted("Commandstats", wanted)).flat_map(|command| {
@@ -127,7 +134,7 @@ fn server(node: &Host) -> Lines {
         ("redis_version", REDIS_VERSION.to_owned()),
         ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
         ("dotted_commit", env!("BUILD_COMMIT").to_owned()),
-        ("redis_mode", "standalone".to_owned()),
+        ("redis_mode", super::cluster::mode(node).to_owned()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),

@@ -1,15 +1,22 @@
-//! `SENTINEL`: the discovery commands of Redis Sentinel.
+//! `SENTINEL` and `ROLE`: the commands by which a client of Redis Sentinel finds a master and its replicas.
 //!
-//! Every node takes writes, so each answers as a sentinel whose master is that node itself. A client that is given all
-//! nodes as its sentinels finds one that is ready, and another when that fails. The others publish `+switch-master` then.
+//! Every node answers as a sentinel, and all name the same [master](roles). Any node takes any command, so a client that is at
+//! another one only pays a hop.
 
 pub(crate) mod failover;
+pub(crate) mod roles;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use replica::NodeId;
+
 use crate::admin;
 use crate::admin::cluster::id_of;
+use crate::admin::sentinel::failover::Announcements;
+use crate::admin::sentinel::roles::{Entrance, Roles};
 use crate::base::resp::Reply;
 use crate::cluster::ready::Readiness;
 use crate::pipeline::Host;
@@ -18,78 +25,114 @@ use crate::pipeline::session::Session;
 use crate::pipeline::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::pipeline::step::Step;
 
-pub(crate) static COMMANDS: &[Command] = &[on_connection(
-    "SENTINEL",
-    -2,
-    &["noscript"],
-    NO_KEYS,
-    "connection",
-    "Answers as a Redis Sentinel whose master is this node.",
-    sentinel,
-)
-.subcommands(subcommands::SENTINEL)];
+#[derive(Default)]
+pub(crate) struct State {
+    /// The ports at which members take TLS clients.
+    tls_ports: Mutex<BTreeMap<NodeId, u16>>,
+    announcements: Mutex<Announcements>,
+}
+
+pub(crate) static COMMANDS: &[Command] = &[
+    on_connection(
+        "SENTINEL",
+        -2,
+        &["noscript"],
+        NO_KEYS,
+        "connection",
+        "Answers as a Redis Sentinel whose master is the coordinator.",
+        sentinel,
+    )
+    .subcommands(subcommands::SENTINEL),
+    on_connection(
+        "ROLE",
+        1,
+        &["loading", "stale", "fast"],
+        NO_KEYS,
+        "server",
+        "Returns the role that SENTINEL gives this node. It takes writes in either.",
+        role,
+    )
+    .categories(&["admin", "dangerous", "fast"]),
+];
 
 fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
-    let view = node.view();
-    let reached = session.client.local_address.parse::<SocketAddr>().ok();
-    let mut own = view.members.nodes.get(&node.id).map_or(node.options.listen, |own| own.client_address);
-    if let Some(reached) = reached {
-        if own.ip().is_unspecified() {
-            own.set_ip(reached.ip());
-        }
-        if admin::state(node).tls_address.is_some_and(|tls| tls.port() == reached.port()) {
-            own.set_port(reached.port());
-        }
-    }
-    let others = view
-        .members
-        .current()
-        .filter(|(id, it)| **id != node.id && view.alive.contains(id) && !it.client_address.ip().is_unspecified());
-    let others: Vec<Reply> =
-        others.map(|(id, it)| describe(&id_of(*id), it.client_address, &id_of(*id), "sentinel", [])).collect();
-    // A node that is not ready may have old data. Its clients then ask the next sentinel.
-    let is_ready = Readiness::of(node).is_ready;
-    let master = |name: &str| {
-        let counts = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
-        describe(name, own, &id_of(node.id), if is_ready { "master" } else { "s_down,o_down,master" }, counts)
-    };
+    let entrance = Entrance::of(session, node);
+    let roles = Roles::of(entrance, node);
+    let configured = || node.options.sentinel_master.split(',').map(str::trim);
+    let announcements = &admin::state(node).sentinel.announcements;
     match arguments.len() {
-        2 => node
-            .options
-            .sentinel_master
-            .split(',')
-            .for_each(|name| admin::state(node).master_names.note(name.trim(), own)),
-        _ => admin::state(node).master_names.note(&arguments.text(2), own),
+        2 => configured().for_each(|name| announcements.lock().note_name(name, entrance)),
+        _ => announcements.lock().note_name(&arguments.text(2), entrance),
     }
+    // A node that is not ready may be cut off, or have old data. Its clients then ask the next sentinel.
+    let is_ready = Readiness::of(node).is_ready;
+    let (master_id, master) = roles.master;
+    let describe_master = |name: &str| {
+        let more = [
+            ("num-slaves", roles.replicas.len().to_string()),
+            ("num-other-sentinels", roles.other_sentinels.len().to_string()),
+            ("quorum", "1".to_owned()),
+        ];
+        describe(name, master_id, master, if is_ready { "master" } else { "s_down,o_down,master" }, &more)
+    };
+    let describe_replica = |&(id, address): &(NodeId, SocketAddr)| {
+        let more = [
+            ("master-link-status", "ok".to_owned()),
+            ("master-host", master.ip().to_string()),
+            ("master-port", master.port().to_string()),
+            ("slave-priority", "100".to_owned()),
+        ];
+        describe(&address.to_string(), id, address, "slave", &more)
+    };
     let reply = match arguments.keyword(1).as_str() {
         "GET-MASTER-ADDR-BY-NAME" if !is_ready => Reply::NullArray,
-        "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
-        "MASTERS" => Reply::Array(node.options.sentinel_master.split(',').map(|name| master(name.trim())).collect()),
-        "MASTER" => master(&arguments.text(2)),
-        "SENTINELS" => Reply::Array(others),
+        "GET-MASTER-ADDR-BY-NAME" => Reply::array([master.ip().to_string(), master.port().to_string()]),
+        "MASTERS" => Reply::Array(configured().map(describe_master).collect()),
+        "MASTER" => describe_master(&arguments.text(2)),
+        "SENTINELS" => {
+            let each = |&(id, address): &(NodeId, SocketAddr)| describe(&id_of(id), id, address, "sentinel", &[]);
+            Reply::Array(roles.other_sentinels.iter().map(each).collect())
+        }
         "MYID" => Reply::bulk(id_of(node.id)),
         "CKQUORUM" => {
-            Reply::Simple(format!("OK {} usable Sentinels. Every node takes writes", others.len() + 1).into())
+            let count = roles.other_sentinels.len() + 1;
+            Reply::Simple(format!("OK {count} usable Sentinels. Every node takes writes").into())
         }
-        // `REPLICAS` and `SLAVES`: clients then read from the master.
-        _ => Reply::Array(Vec::new()),
+        // `REPLICAS` and `SLAVES`.
+        _ if !is_ready => Reply::Array(Vec::new()),
+        _ => Reply::Array(roles.replicas.iter().map(describe_replica).collect()),
     };
     reply.into()
 }
 
-fn describe<const N: usize>(
-    name: &str,
-    address: SocketAddr,
-    id: &str,
-    flags: &str,
-    counts: [(&'static str, usize); N],
-) -> Reply {
-    let ip = address.ip().to_string();
-    let port = address.port().to_string();
-    let role = flags.rsplit(',').next().unwrap_or(flags);
-    let fields =
-        [("name", name), ("ip", &ip), ("port", &port), ("runid", id), ("flags", flags), ("role-reported", role)];
-    let counts = counts.map(|(name, count)| (name, count.to_string()));
-    let fields = fields.map(|(name, value)| (name, value.to_owned())).into_iter().chain(counts);
-    Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+fn describe(name: &str, id: NodeId, address: SocketAddr, flags: &str, more: &[(&str, String)]) -> Reply {
+    let fields = [
+        ("name", name.to_owned()),
+        ("ip", address.ip().to_string()),
+        ("port", address.port().to_string()),
+        ("runid", id_of(id)),
+        ("flags", flags.to_owned()),
+        ("role-reported", flags.rsplit(',').next().unwrap_or(flags).to_owned()),
+    ];
+    let pair = |(name, value): &(&str, String)| (Reply::copied(name.as_bytes()), Reply::copied(value.as_bytes()));
+    Reply::Map(fields.iter().chain(more).map(pair).collect())
+}
+
+/// Clients check with it that a sentinel has sent them to the right node.
+fn role(_: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
+    let Roles { master: (master_id, master), replicas, .. } = Roles::of(Entrance::of(session, node), node);
+    if master_id == node.id {
+        let describe =
+            |(_, at): &(NodeId, SocketAddr)| Reply::array([at.ip().to_string(), at.port().to_string(), "0".to_owned()]);
+        let replicas = Reply::Array(replicas.iter().map(describe).collect());
+        return Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), replicas]).into();
+    }
+    Reply::Array(vec![
+        Reply::bulk("slave"),
+        Reply::bulk(master.ip().to_string()),
+        Reply::Integer(master.port().into()),
+        Reply::bulk("connected"),
+        Reply::Integer(0),
+    ])
+    .into()
 }

@@ -1,10 +1,11 @@
-//! Server commands: `TIME`, `ROLE`, `SHUTDOWN` and others.
+//! Server commands: `TIME`, `SHUTDOWN` and others.
 
 use std::sync::Arc;
 
 use crate::backup;
 use crate::backup::saves::commands::save_now;
 use crate::base::resp::Reply;
+use crate::cluster::ready::Readiness;
 use crate::pipeline::Host;
 use crate::pipeline::arguments::Arguments;
 use crate::pipeline::session::Session;
@@ -23,8 +24,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Returns the Unix time in seconds and microseconds.",
         time,
     ),
-    on_connection("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Returns master, on every node.", role)
-        .categories(&["admin", "dangerous", "fast"]),
+    on_connection(
+        "DOT.READY",
+        1,
+        &["fast", "noscript", "no-auth"],
+        NO_KEYS,
+        "dot",
+        "Returns 1 if this node should be sent clients, or else 0. It needs no password, so that a probe outlasts a new one.",
+        ready,
+    )
+    .categories(&["dot", "connection", "fast"]),
     on_connection(
         "BGREWRITEAOF",
         1,
@@ -45,8 +54,8 @@ fn time(_: &Arguments<'_>, _: &mut Session, node: &Arc<Host>) -> Step {
     Reply::array([now.as_secs().to_string(), now.subsec_micros().to_string()]).into()
 }
 
-fn role(_: &Arguments<'_>, _: &mut Session, _: &Arc<Host>) -> Step {
-    Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]).into()
+fn ready(_: &Arguments<'_>, _: &mut Session, node: &Arc<Host>) -> Step {
+    Reply::Integer(Readiness::of(node).is_ready.into()).into()
 }
 
 fn bgrewriteaof(_: &Arguments<'_>, _: &mut Session, _: &Arc<Host>) -> Step {

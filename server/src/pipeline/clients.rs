@@ -213,6 +213,11 @@ impl Client {
         self.with(|state| value.clone_into(&mut state.lib_info[place]));
     }
 
+    /// Returns whether the name of the client's library begins with this.
+    pub(crate) fn has_library(&self, name: &str) -> bool {
+        self.with(|state| state.lib_info[0].starts_with(name))
+    }
+
     /// Returns the current or last command.
     #[must_use]
     pub fn command(&self) -> &'static str {

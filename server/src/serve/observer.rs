@@ -5,6 +5,7 @@ use std::sync::Arc;
 use replica::{ByteString, Cluster, ClusterAction, Decisions, NodeId, View};
 
 use crate::admin::sentinel::failover::announce_failover;
+use crate::admin::sentinel::roles::apply_tls_ports;
 use crate::admin::settings::apply_settings;
 use crate::admin::settings::differences::declare_settings;
 use crate::admin::users::apply_users;
@@ -26,6 +27,7 @@ impl Observer for Host {
     fn on_decisions(&self, decisions: &Decisions) {
         apply_settings(self, decisions);
         apply_users(self, decisions);
+        apply_tls_ports(self, decisions);
         self.buckets.apply(decisions);
         apply_feeds(self, decisions);
         scripts::state(self).functions.apply(decisions);
@@ -41,17 +43,13 @@ impl Observer for Host {
     }
 
     fn on_view(&self, before: &View, view: &View, decisions: &Decisions) {
-        for (lost, _) in
-            view.members.current().filter(|(other, _)| before.alive.contains(other) && !view.alive.contains(other))
-        {
-            announce_failover(self, *lost, view);
-        }
         apply_notifications(self, decisions);
         documents::state(self).rooms.note_new_view();
         pubsub::state(self).tracking.handle_view_change(self.id, before, view);
     }
 
     fn on_new_coordinators(&self) {
+        announce_failover(self);
         wake_feed_readers(self);
     }
 

@@ -1,10 +1,12 @@
 //! Discovers the members of a cluster, their client addresses and their state in the layout.
 
+use std::net::SocketAddr;
+
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::base::cold;
 use crate::base::error::Error;
-use crate::tools::client::{Address, Client, ServerOptions, field, items_in, number_in, text};
+use crate::tools::client::{Address, Client, ServerOptions, field, info_field, items_in, number_in, text};
 
 /// A member.
 #[derive(Clone, Debug)]
@@ -19,29 +21,30 @@ pub(super) struct Member {
 /// Returns the members in one node's view, sorted by name.
 pub(super) fn members(client: &mut Client, server: &ServerOptions) -> Result<Vec<Member>, Error> {
     let layout = layout_of(client)?;
-    let lines = text(&client.call_line("CLUSTER NODES")?);
+    let entry_id = id_of(client)?;
     let entry = server.address()?;
-    let mut members: Vec<Member> = nodes(&layout).iter().map(|node| member(node, &lines, &entry)).collect();
+    let mut members: Vec<Member> = nodes(&layout).iter().map(|node| member(node, &entry_id, &entry)).collect();
     cold::sort_by(&mut members, &|a, b| a.name.cmp(&b.name));
     Ok(members)
 }
 
-fn member(node: &OwnedFrame, lines: &str, entry: &Address) -> Member {
-    let id = field(node, "id");
-    // CLUSTER NODES: id host:port@peer-port flags ..
-    let line = lines.lines().find(|line| !id.is_empty() && line.starts_with(&id)).unwrap_or_default();
-    let mut words = line.split(' ').skip(1);
-    let address = words.next().unwrap_or_default();
-    let flags = words.next().unwrap_or_default();
-    let host_port = address.rsplit_once('@').map_or(address, |(host_port, _)| host_port);
-    let is_entry_node = flags.split(',').any(|flag| flag == "myself");
-    let address = match host_port.rsplit_once(':') {
+fn member(node: &OwnedFrame, entry_id: &str, entry: &Address) -> Member {
+    let is_entry_node = field(node, "id") == entry_id;
+    let address = match field(node, "address").parse::<SocketAddr>() {
         _ if is_entry_node => Some(entry.clone()),
+        Ok(address) if !address.ip().is_unspecified() => {
+            Some(entry.with_endpoint(&address.ip().to_string(), address.port()))
+        }
         // The member listens on a wildcard address, so its host is unknown.
-        Some(("", _)) | None => None,
-        Some((host, port)) => port.parse().ok().map(|port| entry.with_endpoint(host, port)),
+        _ => None,
     };
     Member { name: field(node, "node"), address, is_alive: is_alive(node), is_entry_node }
+}
+
+/// Returns the id of the client's node.
+pub(super) fn id_of(client: &mut Client) -> Result<String, Error> {
+    let info = text(&client.call_line("INFO server")?);
+    Ok(info_field(&info, "run_id").unwrap_or_default().to_owned())
 }
 
 /// Returns the layout in the view of the client's node.

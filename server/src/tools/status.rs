@@ -7,7 +7,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::admin::dot::anti_entropy::BEHIND_EVENTS;
 use crate::base::error::Error;
-use crate::tools::client::{Client, ServerOptions, argv_of, field, info_field, items, number_in, text};
+use crate::tools::client::{Client, ServerOptions, argv_of, field, info_field, items, number, text};
 use crate::tools::cluster::{is_alive, nodes, total, unreachable_nodes};
 use crate::tools::layout::node_cells;
 use crate::tools::slots;
@@ -19,10 +19,10 @@ pub(super) const SETTINGS_ADVICE: &str = "use DOT.CONFIG SET, or give all nodes 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StatusOptions {
     /// Check only that this node responds. Use it for liveness probes, which should not fail because another node is
-    /// down, or because this one is paused or has as many clients as it takes.
+    /// down, or because this one is paused or has as many clients as it takes. It needs no password.
     #[arg(long)]
     alive: bool,
-    /// Check only that this node should be sent clients, as /ready does. Use it for readiness probes.
+    /// Check only that this node should be sent clients, as /ready does. Use it for readiness probes. It needs no password.
     #[arg(long, conflicts_with = "alive")]
     ready: bool,
     /// First acknowledge the data that this node has lost, so that it no longer counts against its health.
@@ -41,19 +41,13 @@ pub(crate) fn status(options: &StatusOptions) -> Result<(), Error> {
     if options.alive {
         return check_alive(&options.server);
     }
+    if options.ready {
+        return check_ready(&options.server);
+    }
     let mut client = options.server.connect()?;
     if options.acknowledge_loss {
         losses_of(&mut client)?.iter().for_each(|loss| print(format_args!("acknowledged: {loss}\n")));
         client.call_line("DOT.LOSS ACK")?;
-    }
-    if options.ready {
-        let status = client.call_line("DOT.STATUS")?;
-        if number_in(&status, "ready") != 1 {
-            let health = field(&status, "health");
-            return Err(Error::NotWell(format!("not ready: {}", health.split_once(": ").map_or(&*health, |it| it.1))));
-        }
-        print(format_args!("the node at {} is ready\n", options.server.node));
-        return Ok(());
     }
     let answers = client.pipeline(&["INFO", "DOT.LAYOUT SHOW", "DOT.ENTROPY"].map(argv_of))?;
     let [info, layout, entropy] = &answers[..] else { unreachable!("every command has a reply") };
@@ -167,10 +161,30 @@ pub(super) fn losses_of(client: &mut Client) -> Result<Vec<String>, Error> {
     Ok(items(&client.call_line("DOT.LOSS LIST")?).iter().map(text).collect())
 }
 
+fn check_ready(server: &ServerOptions) -> Result<(), Error> {
+    if is_ready(server)? {
+        print(format_args!("the node at {} is ready\n", server.node));
+        return Ok(());
+    }
+    let health = match server.connect().and_then(|mut client| client.call_line("DOT.STATUS")) {
+        Ok(status) => field(&status, "health"),
+        Err(why) => return Err(Error::NotWell(format!("not ready, and the reason is unknown: {why}"))),
+    };
+    Err(Error::NotWell(format!("not ready: {}", health.split_once(": ").map_or(&*health, |it| it.1))))
+}
+
+/// A container keeps the password with which it was started, so a probe does not log in. The command is answered during a pause too.
+fn is_ready(server: &ServerOptions) -> Result<bool, Error> {
+    let mut address = server.address()?;
+    address.password = None;
+    address.database = None;
+    Ok(number(&Client::connect(&address)?.call_line("DOT.READY")?) == 1)
+}
+
 fn check_alive(server: &ServerOptions) -> Result<(), Error> {
-    // Unlike PING, HELLO is answered during a pause.
-    match server.connect().and_then(|mut client| client.call_line("HELLO")) {
-        Err(Error::Answer { why, .. }) if why.starts_with("ERR max number of clients") => {}
+    match is_ready(server) {
+        // A node that refuses a client is alive too.
+        Err(Error::Answer { .. }) => {}
         answer => drop(answer?),
     }
     print(format_args!("the node at {} is alive\n", server.node));

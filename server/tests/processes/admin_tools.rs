@@ -214,9 +214,9 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     assert!(error_of(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");
     assert!(error_of(&import("broken.rdb", &[])).contains("it is truncated"));
-    std::fs::write(data.path().join("later.rdb"), "REDIS0042 and no more").unwrap();
+    std::fs::write(data.path().join("later.rdb"), "REDIS0042\x63\x01k and no more").unwrap();
     let why = error_of(&import("later.rdb", &[]));
-    assert!(why.contains("version 42") && why.contains("redis-server cannot load it"), "{why}");
+    assert!(why.contains("type 99 in the key 'k'") && why.contains("redis-server cannot load it"), "{why}");
     assert!(error_of(&import("absent.rdb", &[])).contains("cannot be read"));
     assert!(error_of(&import(".", &[])).contains("no .manifest"));
 

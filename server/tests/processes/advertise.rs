@@ -8,7 +8,7 @@ use crate::support::{Process, dotted, dotted_path, error_of, stdout_of, three_fr
 /// Bound to every address, at free ports, and reached at the name of this machine.
 fn serve_on_wildcard(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
     let flags = ["--listen", "0.0.0.0:0", "--peer-listen", "0.0.0.0:0", "--advertise", "localhost", "--name", name];
-    Process::serve(data, &[&flags[..], more].concat())
+    Process::serve(data, &[&flags[..], &["--announce-cluster", "1"], more].concat())
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn advertised_client_and_peer_ports_override_the_bound_ones() {
     let flags = ["--advertise", "192.0.2.7:7001", "--peer-advertise", "192.0.2.8:7002", "--in-memory"];
     let node = Process::serve(data.path(), &flags);
     assert_eq!(node.peer_address(), "192.0.2.8:7002");
-    let nodes = node.client().run("CLUSTER NODES");
+    let nodes = node.client().run_all("CONFIG SET announce-cluster 1; CLUSTER NODES");
     assert!(nodes.contains(" 192.0.2.7:7001@7002 "), "{nodes}");
     let flags = ["--advertise", "192.0.2.7", "--in-memory"];
     let node = Process::serve(data.path(), &flags);

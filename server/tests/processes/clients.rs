@@ -4,15 +4,17 @@
 //! The programs are in `tests/clients`. `cargo xtask long` installs their libraries, and sets `PATH` and `NODE_PATH`.
 
 mod redis_rs;
+mod sentinel;
+
 use std::process::Command;
 
-use crate::support::{Process, Restartable, stdout_of, three_nodes};
+use crate::support::{Process, Restartable, stdout_of, three_nodes, three_nodes_with};
 
 fn run_on_one_and_three_nodes(program: &str, script: &str) {
     let data = tempfile::tempdir().expect("a directory");
     let one = Process::serve(&data.path().join("one"), &[]);
     run(program, script, &[port(&one)]);
-    let three = three_nodes(data.path());
+    let three = three_nodes_with(data.path(), &["--announce-cluster", "1"]);
     run(program, script, &three.each_ref().map(port));
 }
 
@@ -205,7 +207,7 @@ const SPLIT_FRAMEWORKS: [(&str, &str, &str); 4] = [
 /// were acknowledged and those that have run, in order. A seat of Redlock runs when it is granted, and is offered on every side.
 fn jobs_through_a_netsplit(flags: &[&str]) -> [(Vec<String>, Vec<String>); 4] {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = crate::support::three_nodes_with(data.path(), flags);
+    let nodes = three_nodes_with(data.path(), flags);
     let directory = data.path().to_str().expect("a name in UTF-8");
     let lines = |name: &str, file: &str| {
         let text = std::fs::read_to_string(data.path().join(format!("{name}.{file}"))).unwrap_or_default();

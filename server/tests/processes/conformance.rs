@@ -161,6 +161,12 @@ fn commands_of_redis_8() {
     check_script("redis-server-8", include_str!("conformance/redis_8.txt"));
 }
 
+#[test]
+#[ignore = "needs redis-server-8"]
+fn handshakes_of_clients() {
+    check_script("redis-server-8", include_str!("conformance/handshakes.txt"));
+}
+
 /// What a subscriber hears until this marker comes by.
 fn messages_until(subscriber: &mut Client, marker: &str) -> Vec<Value> {
     let mut heard = Vec::new();

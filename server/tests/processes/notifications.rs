@@ -205,17 +205,3 @@ fn only_subscriber_of_nodes_that_all_have_flags_hears_every_write() {
         until_event(&mut subscriber, "set", &key);
     }
 }
-
-#[test]
-#[ignore = "long: needs an optimized server"]
-fn sentinel_clients_are_told_to_leave_a_frozen_node() {
-    let data = tempfile::tempdir().unwrap();
-    let nodes = three_nodes(data.path());
-    let mut subscriber = nodes[1].client();
-    subscriber.run_all("SENTINEL GET-MASTER-ADDR-BY-NAME cache; SUBSCRIBE +switch-master");
-    nodes[0].signal("STOP");
-    for name in ["cache", "mymaster"] {
-        let switch = format!("{name} {} {}", nodes[0].address, nodes[1].address).replace(':', " ");
-        assert_eq!(subscriber.receive_text(), format!("message\n+switch-master\n{switch}"));
-    }
-}

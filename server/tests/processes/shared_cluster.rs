@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::overload::buffered;
 use crate::streams::ids;
-use crate::support::{Process, in_memory, request, three_nodes};
+use crate::support::{Process, request, three_nodes};
 
 struct Cluster {
     /// Tests take turns, because some count a node's clients.
@@ -82,21 +82,6 @@ fn sent_replies_stop_counting_as_client_memory() {
             let (mut watcher, mut reader) = (node.client(), node.client());
             assert_eq!(reader.run("GET memory:k").len(), 4 << 20);
             watcher.until("CLIENT LIST", |list| buffered(list).iter().all(|bytes| *bytes < 1 << 20));
-        }
-    });
-}
-
-#[test]
-#[ignore = "long: needs an optimized server"]
-fn every_node_answers_as_the_sentinel_of_itself() {
-    on_shared_cluster(|nodes| {
-        let names = in_memory(&["--sentinel-master", "cache, jobs"]).client().run_all("SENTINEL MASTERS");
-        assert!(names.starts_with("name cache ip") && names.contains("name jobs ip"), "{names}");
-        for node in nodes {
-            let mut client = node.client();
-            assert_eq!(client.run("SENTINEL GET-MASTER-ADDR-BY-NAME any").replace('\n', ":"), node.address);
-            let masters = client.run_all("SENTINEL MASTERS");
-            assert!(masters.starts_with("name mymaster") && masters.contains("num-other-sentinels 2"), "{masters}");
         }
     });
 }

@@ -45,6 +45,7 @@ fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
 
     let ports = |nodes: &[&Process]| nodes.iter().map(|it| it.address[10..].to_owned()).collect::<BTreeSet<_>>();
     let given = |client: &mut Client| {
+        client.run("CONFIG SET announce-cluster 1");
         values_of(&client.run("CLUSTER SLOTS"), "127.0.0.1").into_iter().map(str::to_owned).collect()
     };
     assert_eq!((ports(&[&w1, &w2]), ports(&[&e1, &e2, &e3])), (given(&mut west), given(&mut east[0])));

@@ -167,7 +167,7 @@ fn show(node: &Host) -> Reply {
     });
     let roles = members.decided();
     let loads: Vec<BTreeMap<NodeId, u32>> = layouts.iter().map(|(_, layout)| members.load_by(layout)).collect();
-    let nodes = members.current().map(|(id, _)| {
+    let nodes = members.current().map(|(id, member)| {
         let count = |of: fn(&replica::Replicas) -> &Vec<NodeId>| {
             Reply::count(PartitionId::all().filter(|it| of(view.replicas(*it)).contains(id)).count())
         };
@@ -183,6 +183,7 @@ fn show(node: &Host) -> Reply {
             ("serving", count(|replicas| &replicas.serving)),
             ("filling", count(|replicas| &replicas.filling)),
             ("giving-away", count(|replicas| &replicas.former)),
+            ("address", text(member.client_address.to_string())),
         ])
     });
     named([

@@ -1,14 +1,11 @@
-//! Tells Sentinel clients to leave a node that has become unreachable.
+//! Tells the Sentinel clients at this node of each change of the master, once.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
-use parking_lot::Mutex;
-use replica::{NodeId, View};
+use replica::NodeId;
 
-use crate::base::cold;
+use crate::admin::sentinel::roles::{Entrance, master_in};
 use crate::cluster::peer::news::Topic;
-use crate::cluster::ready::Readiness;
 use crate::pipeline::Host;
 use crate::{admin, pubsub};
 
@@ -17,32 +14,45 @@ const CHANNEL: &[u8] = b"+switch-master";
 const MAX_NAMES: usize = 32;
 const MAX_NAME_BYTES: usize = 256;
 
-/// The master names that clients have asked for, each with the address that this node has given as its own.
 #[derive(Debug, Default)]
-pub(crate) struct MasterNames(Mutex<BTreeMap<String, SocketAddr>>);
+pub(super) struct Announcements {
+    /// The master names that clients have asked for, each with the way by which the last one came.
+    names: BTreeMap<String, Entrance>,
+    /// The master that clients were last told of.
+    master: Option<NodeId>,
+}
 
-impl MasterNames {
-    pub(crate) fn note(&self, name: &str, own: SocketAddr) {
-        let names = &mut *self.0.lock();
+impl Announcements {
+    pub(super) fn note_name(&mut self, name: &str, entrance: Entrance) {
         let is_word = name.len() <= MAX_NAME_BYTES && !name.contains(char::is_whitespace);
-        if is_word && (names.len() < MAX_NAMES || names.contains_key(name)) {
-            names.insert(name.to_owned(), own);
+        if is_word && (self.names.len() < MAX_NAMES || self.names.contains_key(name)) {
+            self.names.insert(name.to_owned(), entrance);
         }
     }
 }
 
-/// Names this node as the master in place of another, unless this one may be the one that is cut off.
-pub(crate) fn announce_failover(node: &Host, lost: NodeId, view: &View) {
-    let address = |node| view.members.nodes.get(&node).map(|member| member.client_address);
-    let (Some(old), Some(own)) = (address(lost), address(node.id)) else { return };
+/// Publishes `+switch-master` if the master has changed.
+pub(crate) fn announce_failover(node: &Host) {
+    let view = node.view();
+    // Some clients listen to all sentinels. A node that is cut off must not draw them away from the majority.
     let is_minority = view.alive.len() * 2 < view.members.current().count();
-    if node.drain.has_begun() || is_minority || !Readiness::of(node).is_ready {
+    if is_minority || node.drain.has_begun() {
         return;
     }
-    let configured = node.options.sentinel_master.split(',').map(|name| (name.trim().to_owned(), own));
-    let mut names: BTreeMap<_, _> = cold::collect(configured.filter(|_| !own.ip().is_unspecified()));
-    names.extend(admin::state(node).master_names.0.lock().clone());
-    for (name, new) in names {
+    let new = master_in(&view, node);
+    let mut announcements = admin::state(node).sentinel.announcements.lock();
+    let Some(old) = announcements.master.replace(new).filter(|old| *old != new) else { return };
+    let mut names = announcements.names.clone();
+    drop(announcements);
+
+    for name in node.options.sentinel_master.split(',') {
+        names.entry(name.trim().to_owned()).or_default();
+    }
+    for (name, entrance) in names {
+        let address_of = |member| entrance.address_of(member, &view, node);
+        let Some(new) = address_of(new).or_else(|| address_of(node.id)) else { continue };
+        // Clients use only the new address.
+        let old = address_of(old).unwrap_or(new);
         let message = format!("{name} {} {} {} {}", old.ip(), old.port(), new.ip(), new.port());
         pubsub::state(node).channels.publish(Topic::Channel, CHANNEL, message.as_bytes());
     }

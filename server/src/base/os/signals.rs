@@ -1,10 +1,10 @@
 //! Signals: SIGINT and SIGTERM shut a node down, and SIGHUP reloads its certificates and its ACL file.
 //!
-//! The handlers are installed before the node logs that it is ready. A supervisor may signal it at once, and an
-//! uncaught signal would kill it without notice to clients or peers.
+//! The handlers are installed before the node starts. The kernel drops a signal that process 1 of a container does not catch.
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 
 use crate::base::error::Error;
 
@@ -28,6 +28,26 @@ impl Signals {
         };
         let signals = Self { sigterm: catch(SignalKind::terminate())?, sigint: catch(SignalKind::interrupt())? };
         Ok((runtime, signals))
+    }
+
+    /// Runs the start of a node, and exits if a signal comes meanwhile. A start can be cut off at any point, as by a crash.
+    pub(crate) fn exit_during<T>(&mut self, runtime: &Runtime, start: impl FnOnce() -> T) -> T {
+        let (is_starting, has_ended) = oneshot::channel::<()>();
+        let watch = async {
+            tokio::select! {
+                () = self.next() => {
+                    tracing::info!("a signal has ended the start of this node");
+                    std::process::exit(0);
+                }
+                _ = has_ended => {}
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| runtime.block_on(watch));
+            let started = start();
+            drop(is_starting);
+            started
+        })
     }
 
     /// Waits for the next signal, including one that arrived before this call.

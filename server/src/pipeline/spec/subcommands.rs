@@ -182,11 +182,11 @@ pub(crate) const SCRIPT: &[Subcommand] = &[
 ];
 pub(crate) const SENTINEL: &[Subcommand] = &[
     sub("CKQUORUM", 3, NOSCRIPT, NO_KEYS, "Answers a client's check of the Sentinels' quorum.").takes("name"),
-    sub("GET-MASTER-ADDR-BY-NAME", 3, NOSCRIPT, NO_KEYS, "Returns the address of this node.").takes("name"),
-    sub("MASTER", 3, NOSCRIPT, NO_KEYS, "Describes this node as a master.").takes("name"),
-    sub("MASTERS", 2, NOSCRIPT, NO_KEYS, "Lists this node as the only master."),
+    sub("GET-MASTER-ADDR-BY-NAME", 3, NOSCRIPT, NO_KEYS, "Returns the address of the master.").takes("name"),
+    sub("MASTER", 3, NOSCRIPT, NO_KEYS, "Describes the master.").takes("name"),
+    sub("MASTERS", 2, NOSCRIPT, NO_KEYS, "Lists the master under each name of --sentinel-master."),
     sub("MYID", 2, NOSCRIPT, NO_KEYS, "Returns the id of this node."),
-    sub("REPLICAS", 3, NOSCRIPT, NO_KEYS, "Returns no replicas: every node is a master.").takes("name"),
+    sub("REPLICAS", 3, NOSCRIPT, NO_KEYS, "Lists the reachable nodes other than the master.").takes("name"),
     sub("SENTINELS", 3, NOSCRIPT, NO_KEYS, "Lists the other nodes as Sentinels.").takes("name"),
     sub("SLAVES", 3, NOSCRIPT, NO_KEYS, "Is the earlier name of SENTINEL REPLICAS.").takes("name"),
     HELP,
@@ -223,7 +223,7 @@ pub(crate) const DOT_LAYOUT: &[Subcommand] = &[
         2,
         READ,
         NO_KEYS,
-        "Lists the layouts, the staged changes, and each node's zone, capacity and partitions.",
+        "Lists the layouts, the staged changes, and each node's zone, capacity, partitions and address.",
     ),
     sub("STAGE", -4, ADMIN, NO_KEYS, "Stages a change of a node's role, or of the number of replicas.")
         .takes("(REPLICAS n | node (LEAVE | REMOVE | (ZONE zone | CAPACITY n) ..))"),

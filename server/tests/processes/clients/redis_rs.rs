@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use redis::cluster::{ClusterClientBuilder, ClusterConnection};
 use redis::{Commands, ConnectionLike, ErrorKind, ProtocolVersion, RedisResult, ServerErrorKind};
 
-use crate::support::{Process, TIMEOUT, three_nodes};
+use crate::support::{Process, TIMEOUT, three_nodes_with};
 
 fn url(node: &Process, protocol: ProtocolVersion) -> String {
     let version = if protocol == ProtocolVersion::RESP3 { "resp3" } else { "resp2" };
@@ -159,7 +159,7 @@ fn redis_rs_works_on_one_node_with_an_acl_user() {
 #[ignore = "long: needs an optimized server"]
 fn redis_rs_cluster_client_loses_no_acknowledged_write_when_a_node_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, mut c] = three_nodes(data.path());
+    let [a, b, mut c] = three_nodes_with(data.path(), &["--announce-cluster", "1"]);
     for protocol in [ProtocolVersion::RESP2, ProtocolVersion::RESP3] {
         check_commands(&mut plain(&b, protocol), &format!("plain {protocol:?}"));
         let mut connection = cluster(&[&a, &b, &c], protocol);
