@@ -186,7 +186,10 @@ impl<A: Actor> Counter<A> {
             let is_common = |seen: &&Seen<A>| rebase.shared.contains(&Dot::new(run.actor.clone(), seen.mark.upto));
             let known = in_theirs.iter().filter(is_common).cloned().chain(resets).map(|seen| seen.mark);
             let base = known.chain(rebase.totals.get(&run).copied()).max_by_key(|mark| mark.upto);
-            let continued = theirs.live.iter().filter(|(dot, entry)| run_of(dot, entry).as_ref() == Some(&run));
+            // If one of the increments was withdrawn, then those after it have begun a new run.
+            let is_part =
+                |other: Dot<A>| other.actor == run.actor && (run.counter..=dot.counter).contains(&other.counter);
+            let continued = theirs.live.iter().filter(|(dot, entry)| run_of(dot, entry).is_some_and(is_part));
             rebase.kept.borrow_mut().extend(continued.map(|(dot, _)| dot.clone()));
             delta.live.retain(|other, _| *other != new);
             let is_known = base.is_some() || in_theirs.is_empty() || rebase.new_name(&run).is_some();

@@ -374,6 +374,24 @@ fn edits_of_tabs_stay_apart() {
     }
 }
 
+#[test]
+fn increment_after_a_refused_one_outlasts_the_edits_of_a_stale_tab() {
+    let (mut node, _) = blank();
+    let storage = Memory::default();
+    let open = |storage: &Memory, number| device_as::<_, Json>(Shared(storage.clone()), number);
+    let mut tab = open(&storage, 2);
+    node.sync(&mut tab);
+    tab.edit(|root| root.key("n").add(10)).unwrap();
+    tab.edit(|root| root.key("n").add(100).and(root.key("by").set("X"))).unwrap();
+    tab.edit(|root| root.key("n").add(1000)).unwrap();
+    let [base, apart] = [(); 2].map(|()| copy_of(&storage));
+    open(&apart, 3).edit(|root| root.key("n").add(10_000)).unwrap();
+    node.sync(&mut tab);
+    tab.absorb(open(&apart, 4), &open(&base, 4)).unwrap();
+    node.sync(&mut tab);
+    assert_eq!([&node.hub.json().to_value()["n"], &tab.to_value()["n"]], [11_011, 11_011]);
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Crdt)]
 struct Report {
     approved: LwwRegister<bool>,
