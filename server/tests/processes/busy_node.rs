@@ -85,8 +85,10 @@ fn timeout_of_a_client_holds_beside_a_long_script() {
 #[ignore = "long: sends more than a link's credit"]
 fn writes_that_exceed_the_credit_of_a_link_wait_for_a_long_script() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = cluster(data.path(), &["--workers", "1"]);
-    let script = lua_that_runs_for(SCRIPT_TIME) + "return redis.call('INCR', KEYS[1])";
+    // After the script, the nodes have 54 MB to work through within the timeout. The script takes three times as long.
+    let flags = ["--timeout-ms", "2500", "--lua-time-limit", "60000", "--durability", "interval", "--workers", "1"];
+    let nodes = three_nodes_with(data.path(), &flags);
+    let script = lua_that_runs_for(Duration::from_millis(7500)) + "return redis.call('INCR', KEYS[1])";
     let value = "v".repeat(30_000);
     let (_, replies) = beside_script(&nodes, 0, &script, |at, node| {
         let keys: Vec<String> = (0..600).map(|n| format!("large:{at}:{n}")).collect();
