@@ -259,7 +259,13 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
                 packs.then(|| pending.set_delta(Box::default()));
                 let work =
                     |keys: &mut Keys<'_, '_>| Ok(Vec::from_iter(ops.iter().map(|(key, op)| execute(keys, key, op))));
-                replica.transact(|partition, txn| partition.execute(txn, &mut pending, work)).unwrap();
+                replica.transact(|partition, txn| match &ops[..] {
+                    // Such a command is a request of its own, and no call.
+                    [(key, Op::Write(write @ (Write::Set(_) | Write::RemoveKey)))] => {
+                        partition.write_into(txn, key, write, &crate::NoProcedures, &mut pending).unwrap();
+                    }
+                    _ => drop(partition.execute(txn, &mut pending, work).unwrap()),
+                });
                 pending
             });
             let (mut delta, place) = (packed.delta.unwrap(), format!("seed {seed}, step {step}: {ops:?}"));

@@ -244,7 +244,7 @@ impl Partition {
             // The entry of a hidden value is named after that value, so another node may have written it already.
             let is_new = entry.cause.section() == Section::Writes;
             let notes = entry.into_notes(key, self.mint());
-            if is_new && pending.is_direct {
+            if is_new && pending.takes_unlisted() {
                 let mut open = PlainKey::default();
                 if let Some(mut plain) = PlainWrite::open(self, txn, &mut open, HISTORY, pending)? {
                     plain.put_new_notes(&notes);

@@ -195,7 +195,12 @@ impl PendingWrite {
 
     /// Adds the events of a write that the client has not asked for, and is not told of.
     pub(in crate::partition) fn add_hidden(&mut self, other: PendingWrite) {
-        if self.is_direct { self.push_unlisted(&other.changes) } else { self.changes.extend(other.changes) }
+        if self.takes_unlisted() { self.push_unlisted(&other.changes) } else { self.changes.extend(other.changes) }
+    }
+
+    /// Returns whether the next event may go straight into the delta. It must not pass those that the general code has listed.
+    pub(in crate::partition) fn takes_unlisted(&self) -> bool {
+        self.is_direct && self.changes.is_empty()
     }
 
     pub(super) fn note_siblings(&mut self, open: &OpenKey, cell: &OpenCell, before: usize, after: usize) {

@@ -32,8 +32,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "history: an edit of a document keeps no hidden value",
         file: "server/src/types/document/hidden.rs",
-        guard: "(!shows(value))",
-        replacement: "(!shows(value) & false)",
+        guard: "_ if shows(value) => {}",
+        replacement: "_ if shows(value) | true => {}",
         args: &["test", "-p", "server", "--test", "processes", "hidden_value_of_a_document", "--", "--ignored"],
     },
     Mutant {
