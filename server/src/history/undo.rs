@@ -201,6 +201,10 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
         kept_ttls.extend(kept_ttl.filter(|_| is_present).map(|at_ms| (id, at_ms)));
         let is_same = values_of(&old.live) == values_of(&now.live) && expiry_of(&old) == expiry_of(&now);
         match (is_present, reading::is_present(&now.live)) {
+            // Removing a string as a whole key takes a third of the time.
+            (false, true) if id.kind == CellKind::Value && !keys.has_type_conflict(key)? => {
+                keys.write(key, &Write::RemoveKey)?;
+            }
             (false, true) => remove_cell(key, id, keys)?,
             (true, true) if is_same => {}
             (true, _) if passed_ms.is_none() => restored.push((id, old.live)),
@@ -213,7 +217,7 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
     }
     // A kept write of another type would have failed without the undone ones. It stays, and so the old type cannot come back.
     let old = OldCell::to_found(restored.iter().map(|(id, live)| (*id, live)));
-    if old.kind.zip(keys.size(key)?.0).is_none_or(|(old, now)| old == now) {
+    if !restored.is_empty() && old.kind.zip(keys.size(key)?.0).is_none_or(|(old, now)| old == now) {
         put_cells(key, old, keys)?;
     }
     kept_ttls.into_iter().try_for_each(|(id, at_ms)| keys.expire_field(key, &id.name, at_ms))?;
