@@ -5,6 +5,7 @@ pub(crate) mod dot_map;
 pub(crate) mod edit;
 pub(crate) mod journal;
 pub(crate) mod lattice;
+pub(crate) mod member_name;
 #[cfg(feature = "hub")]
 pub(crate) mod rebase;
 pub(crate) mod renaming;

@@ -1,22 +1,28 @@
 //! The heap that a map keeps after its keys were created and removed, before and after compaction.
 
+#[cfg(feature = "hub")]
+#[path = "memory/repeated_paths.rs"]
+mod repeated_paths;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use causal::Minter;
 use crdt::{AwMap, Counter, DotStore, Edit, Error, Replica, Text};
 
-/// Counts the bytes that this thread holds.
+/// Counts the bytes that this thread holds, and their peak.
 struct Counting;
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
+    static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
 // An allocator cannot be written without.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = HELD.try_with(|held| held.set(held.get() + layout.size().cast_signed()));
+        PEAK.set(PEAK.get().max(HELD.get()));
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {

@@ -111,7 +111,7 @@ impl Refusal {
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let read_link = |from: &mut Reader<'_>| -> Result<_, DecodeError> {
             Ok(match from.varint()? {
-                0 => Link::Key(String::from_utf8_lossy(from.counted()?).into()),
+                0 => Link::Key(String::from_utf8_lossy(from.counted()?).as_ref().into()),
                 counter @ ..=causal::MAX_COUNTER => Link::Item(Dot::new(ActorId::read(from)?, counter)),
                 _ => return Err(from.refuse(Reason::NotCanonical)),
             })

@@ -6,6 +6,7 @@
 #![cfg_attr(not(feature = "json"), expect(dead_code, reason = "only JSON values move"))]
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use causal::{Actor, CausalContext, Dot};
 
@@ -88,8 +89,9 @@ pub(crate) struct Removed<A: Actor> {
     pub(crate) outdated: CausalContext<A>,
     /// The dots that its removals have dropped, and its id.
     pub(crate) dropped: CausalContext<A>,
-    /// The context that goes with `contents`: any of these dots that it lacks was erased in it.
-    pub(crate) seen: CausalContext<A>,
+    /// The context that goes with `contents`: any of these dots that it lacks was erased in it. The elements of one
+    /// removal share it.
+    pub(crate) seen: Arc<CausalContext<A>>,
 }
 
 impl<A: Actor> Removed<A> {
@@ -97,7 +99,7 @@ impl<A: Actor> Removed<A> {
         self.is_whole = false;
         std::mem::take(&mut self.contents);
         self.omitted = CausalContext::new();
-        self.seen = CausalContext::new();
+        self.seen = Arc::default();
     }
 }
 

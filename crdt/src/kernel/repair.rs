@@ -10,6 +10,7 @@ use std::cell::OnceCell;
 use causal::{Actor, CausalContext, Dot};
 
 use crate::kernel::journal::Journal;
+use crate::kernel::member_name::MemberName;
 use crate::kernel::renaming::Renaming;
 use crate::kernel::session::Session;
 use crate::{Delta, DotStore, State};
@@ -17,7 +18,7 @@ use crate::{Delta, DotStore, State};
 /// One step from a value to a member or an element. Unlike an index, it stays valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Link<A> {
-    Key(String),
+    Key(MemberName),
     Item(Dot<A>),
 }
 

@@ -32,6 +32,7 @@ mod rewrites;
 mod stages;
 mod store;
 mod text_form;
+mod texts;
 mod undo;
 mod words;
 #[cfg(all(feature = "hub", any(unix, windows)))]
@@ -228,25 +229,11 @@ impl<A: Actor> Json<A> {
     /// [`Self::all_conflicts`] also has their values, and the ids that resolve them. O(n).
     #[must_use]
     pub fn paths_with_conflicts(&self) -> Vec<Vec<PathSegment>> {
-        let paths = self.find_conflicts(true).into_iter().map(|found| (found.path, ()));
+        // The conflicts of many removed elements have the same path, which is made only once.
+        let found = self.find_conflicts(true);
+        let places = crate::btree::collect(found.iter().map(|found| (found.shown_place(), ())));
+        let paths = places.into_keys().filter_map(|address| Some((self.path_of(address)?, ())));
         crate::btree::collect(paths).into_keys().collect()
-    }
-
-    /// Returns the paths of all texts. O(n).
-    #[must_use]
-    pub fn paths_of_texts(&self) -> Vec<Vec<PathSegment>> {
-        if self.is_text() {
-            return vec![Vec::new()];
-        }
-        if self.fields.flat().is_some_and(|flat| !flat.has_text()) {
-            return Vec::new();
-        }
-        let members = self.members().map(|(key, member)| (PathSegment::Name(key.clone()), member));
-        let mut paths = Vec::new();
-        for (segment, inner) in members.chain((0..).map(PathSegment::Index).zip(self.elements())) {
-            paths.extend(inner.paths_of_texts().into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
-        }
-        paths
     }
 
     fn has_atoms(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Lists the conflicts of a [`Json`], and resolves them.
 
 use causal::{Actor, CausalContext, Dot};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};
 use crate::kernel::repair::{Address, Link, Version};
@@ -10,6 +10,7 @@ use crate::types::json::moves::lost::Wanted;
 use crate::types::json::notes::conflicts::ConflictNote;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::places::{container_of, is_member};
+use crate::types::json::texts::has_text_at;
 use crate::types::json::{Json, align};
 use crate::{DotStore as _, Edit, Error, PathSegment};
 
@@ -78,11 +79,8 @@ impl ConflictKind {
     }
 }
 
-/// Encodes a value for a note, with the paths of its texts.
-pub(super) fn listed(value: Value, texts: Vec<Vec<PathSegment>>) -> Vec<u8> {
-    let segment =
-        |it: &PathSegment| if let PathSegment::Index(index) = it { json!(index) } else { json!(it.to_string()) };
-    let texts: Value = texts.iter().map(|path| path.iter().map(segment).collect::<Value>()).collect();
+/// Encodes a value for a note, with its [texts](super::texts).
+pub(super) fn listed(value: Value, texts: Value) -> Vec<u8> {
     Value::Array(vec![value, texts]).to_string().into_bytes()
 }
 
@@ -101,7 +99,8 @@ struct Listed<A> {
 pub(super) struct Found<'j, A: Actor> {
     pub(super) kind: ConflictKind,
     pub(super) address: Address<A>,
-    pub(super) path: Vec<PathSegment>,
+    /// The number of links of the address that lead to places which show.
+    shown_len: usize,
     place: &'j Json<A>,
     pub(super) values: Vec<Value>,
     /// The notes of its values after the first, as far as they have any.
@@ -111,6 +110,11 @@ pub(super) struct Found<'j, A: Actor> {
 }
 
 impl<A: Actor> Found<'_, A> {
+    /// Returns the address of the nearest place at or around it that shows.
+    pub(super) fn shown_place(&self) -> &[Link<A>] {
+        &self.address[..self.shown_len]
+    }
+
     /// Returns its id. That leaves out the dots which a rescue has minted: any replica may make one, and a node lists conflicts
     /// before it has stored its own.
     fn id(&self, root: &Json<A>, derivation: Option<Derivation<A>>) -> String {
@@ -120,7 +124,7 @@ impl<A: Actor> Found<'_, A> {
         for link in &self.address {
             place = place.and_then(|outer| outer.place(link)).map(|(inner, _)| inner);
             let name = match link {
-                Link::Key(key) => align::hash(&key.as_str().into()),
+                Link::Key(key) => align::hash(&Value::from(&**key)),
                 Link::Item(id) => {
                     let rescue = place.and_then(Json::rescue);
                     let id = rescue.as_ref().map_or(id, |(_, removed)| removed);
@@ -148,7 +152,8 @@ struct Search<'j, A: Actor> {
     /// Whether to look inside the members and elements that show.
     is_deep: bool,
     address: Address<A>,
-    path: Vec<PathSegment>,
+    /// See [`Found::shown_len`].
+    shown_len: usize,
     found: Vec<Found<'j, A>>,
 }
 
@@ -157,7 +162,7 @@ impl<'j, A: Actor> Search<'j, A> {
         self.found.push(Found {
             kind,
             address: self.address.clone(),
-            path: self.path.clone(),
+            shown_len: self.shown_len,
             place,
             values,
             listed,
@@ -214,17 +219,15 @@ impl<'j, A: Actor> Search<'j, A> {
             if inner.fields.flat().is_some() && !is_removed {
                 continue;
             }
-            let segment = place.segment_of(&link).filter(|_| is_shown);
-            if segment.is_some() && !self.is_deep {
+            let is_inner_shown = is_shown && place.segment_of(&link).is_some();
+            if is_inner_shown && !self.is_deep {
                 continue;
             }
-            let is_inner_shown = segment.is_some();
-            let len = self.path.len();
             self.address.push(link);
-            self.path.extend(segment);
+            self.shown_len += usize::from(is_inner_shown);
             self.visit(inner, is_removed, is_inner_shown);
+            self.shown_len -= usize::from(is_inner_shown);
             self.address.pop();
-            self.path.truncate(len);
         }
     }
 }
@@ -249,11 +252,12 @@ impl<A: Actor> Json<A> {
         let derivation = Derivation::of_actor_type();
         let mut conflicts = Vec::new();
         for found in self.questions(derivation) {
-            let is_ignored = matches!(found.address.last(), Some(Link::Key(key)) if members.contains(&key.as_str()));
+            let is_ignored = matches!(found.address.last(), Some(Link::Key(key)) if members.contains(&&**key));
             if is_ignored && found.kind == ConflictKind::Siblings {
                 continue;
             }
             let id = found.id(self, derivation);
+            let path = self.path_of(found.shown_place()).unwrap_or_default();
             let mut values = found.values;
             if found.kind == ConflictKind::Move {
                 let wanted = found.wanted.and_then(|wanted| self.pointer_to(&wanted));
@@ -262,7 +266,7 @@ impl<A: Actor> Json<A> {
             let listed =
                 if found.kind == ConflictKind::RemovedElement { values.get(1).and_then(align::id_of) } else { None };
             let record = listed.cloned().or_else(|| self.record_around(&found.address));
-            conflicts.push(Conflict { id, kind: found.kind, path: found.path, values, record });
+            conflicts.push(Conflict { id, kind: found.kind, path, values, record });
         }
         conflicts
     }
@@ -301,7 +305,7 @@ impl<A: Actor> Json<A> {
 
     /// Returns the conflicts that are listed at this place, and if `is_deep` those at the places inside it.
     pub(super) fn find_conflicts(&self, is_deep: bool) -> Vec<Found<'_, A>> {
-        let mut search = Search { is_deep, address: Vec::new(), path: Vec::new(), found: Vec::new() };
+        let mut search = Search { is_deep, address: Vec::new(), shown_len: 0, found: Vec::new() };
         search.visit(self, false, true);
         search.found
     }
@@ -320,7 +324,7 @@ impl<A: Actor> Json<A> {
                 (ConflictKind::RemovedElement, [Link::Key(key)], Value::Object(members)) => {
                     for record in values {
                         let mut members = members.clone();
-                        members.insert(key.clone(), record);
+                        members.insert(key.to_string(), record);
                         all.push(members.into());
                     }
                 }
@@ -331,7 +335,7 @@ impl<A: Actor> Json<A> {
     }
 
     pub(super) fn to_listed(&self, edits: &CausalContext<A>) -> Vec<u8> {
-        listed(self.value_with(edits), self.paths_of_texts())
+        listed(self.value_with(edits), self.texts_for_note())
     }
 
     /// Returns the value in which these edits win against their siblings.
@@ -610,11 +614,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             Value::Array(elements) => self.create(super::Atom::Array, |place| {
                 elements.iter().enumerate().try_for_each(|(at, it)| inner(&mut place.list().insert(at)?, at.into(), it))
             }),
-            Value::String(text)
-                if texts.as_array().is_some_and(|all| all.iter().any(|it| it.as_array() == Some(path))) =>
-            {
-                self.fill_text(text)
-            }
+            Value::String(text) if has_text_at(texts, path) => self.fill_text(text),
             scalar => self.fill(scalar, None),
         }
     }

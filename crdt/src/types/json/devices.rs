@@ -90,7 +90,7 @@ impl<A: Actor> Json<A> {
     /// Returns the segment of a place directly inside. An element that does not show has the index at which it would come back.
     pub(super) fn nearest_segment(&self, link: &Link<A>) -> PathSegment {
         match link {
-            Link::Key(key) => PathSegment::Name(key.clone()),
+            Link::Key(key) => PathSegment::Name(key.to_string()),
             Link::Item(id) => {
                 let index = self
                     .fields

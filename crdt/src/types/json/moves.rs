@@ -86,7 +86,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let index = match last {
                 PathSegment::Index(_) | PathSegment::Id(_) => Some(root.at(parent, |array| array.index_of(last))?),
                 name => {
-                    target.push(Link::Key(name.to_string()));
+                    target.push(Link::Key(name.to_string().as_str().into()));
                     None
                 }
             };
@@ -122,7 +122,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let parcel = self.depart(source)?;
         match (target, index) {
             ([object @ .., Link::Key(key)], None) => {
-                self.at_address(object, &mut |object| object.key(key).arrive_at_member(&parcel).map(drop))
+                self.at_address(object, &mut |object| object.key(&**key).arrive_at_member(&parcel).map(drop))
             }
             _ => self.insert_parcel(target, index.unwrap_or(0), &parcel),
         }

@@ -8,6 +8,7 @@ mod elements;
 mod members;
 
 use std::cell::OnceCell;
+use std::sync::Arc;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
@@ -32,6 +33,8 @@ pub(super) struct Observer<'o, A: Actor> {
     pub(super) merge: &'o Merge<'o, A>,
     pub(super) findings: &'o mut Findings<A>,
     address: Address<A>,
+    /// A copy of the context of the state, for the journal.
+    own: OnceCell<Arc<CausalContext<A>>>,
     has_moves: bool,
     /// The dots of the state's copies that the delta has as removed, and whether it is a repair that takes edits along.
     gone: CausalContext<A>,
@@ -105,6 +108,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             merge,
             findings,
             address: Vec::new(),
+            own: OnceCell::new(),
             has_moves: false,
             gone: CausalContext::new(),
             has_followers: false,

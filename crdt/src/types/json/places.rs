@@ -28,13 +28,13 @@ impl<A: Actor> Json<A> {
     pub(super) fn places(&self) -> impl Iterator<Item = (Link<A>, &Self, bool)> {
         let members = self.fields.object.store().into_iter().flat_map(|map| map.entries().iter());
         let items = self.fields.array.store().into_iter().flat_map(|list| list.stored_items());
-        let members = members.map(|(key, member)| (Link::Key(key.clone()), member, false));
+        let members = members.map(|(key, member)| (Link::Key(key.as_str().into()), member, false));
         members.chain(items.map(|(id, value, is_present)| (Link::Item(id.clone()), value, !is_present)))
     }
 
     pub(super) fn place(&self, link: &Link<A>) -> Option<(&Self, bool)> {
         match link {
-            Link::Key(key) => self.fields.object.store()?.entries().get(key).map(|member| (member, false)),
+            Link::Key(key) => self.fields.object.store()?.entries().get(&**key).map(|member| (member, false)),
             Link::Item(id) => self.fields.array.store()?.item(id).map(|(value, is_present)| (value, !is_present)),
         }
     }
@@ -47,7 +47,7 @@ impl<A: Actor> Json<A> {
     pub(super) fn stored_at(&self, address: &[Link<A>]) -> Option<Self> {
         match address {
             [] => Some(self.clone()),
-            [Link::Key(key), rest @ ..] => self.fields.object.store()?.find(key)?.stored_at(rest),
+            [Link::Key(key), rest @ ..] => self.fields.object.store()?.find(&key.to_string())?.stored_at(rest),
             [Link::Item(id), rest @ ..] => {
                 self.fields.array.store()?.read_stored(id, &|value| value.stored_at(rest))?
             }
@@ -132,7 +132,7 @@ impl<A: Actor> Json<A> {
     /// Returns the segment under which a place directly inside shows.
     pub(super) fn segment_of(&self, link: &Link<A>) -> Option<PathSegment> {
         match link {
-            Link::Key(key) => self.key(key).map(|_| PathSegment::Name(key.clone())),
+            Link::Key(key) => self.key(key).map(|_| PathSegment::Name(key.to_string())),
             Link::Item(id) => self.array()?.index_of_item(id).map(PathSegment::Index),
         }
     }
@@ -167,7 +167,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(super) fn at_address(&mut self, address: &[Link<A>], change: &mut Change<'_, A>) -> Result<(), Error<A>> {
         match address {
             [] => change(self),
-            [Link::Key(key), rest @ ..] => self.members().at(key).at_address(rest, change),
+            [Link::Key(key), rest @ ..] => self.members().at(&**key).at_address(rest, change),
             [Link::Item(id), rest @ ..] => self.list().into_item(id.clone()).at_address(rest, change),
         }
     }
@@ -214,7 +214,10 @@ impl<A: Actor> Edit<'_, Json<A>> {
                 let rest = self.index(index)?.address_of(rest)?;
                 (Link::Item(self.list().id_at(index)?), rest)
             }
-            [name, rest @ ..] => (Link::Key(name.to_string()), self.key(name.to_string()).address_of(rest)?),
+            [name, rest @ ..] => {
+                let name = name.to_string();
+                (Link::Key(name.as_str().into()), self.key(name).address_of(rest)?)
+            }
         };
         Ok([vec![link], rest].concat())
     }

@@ -206,7 +206,7 @@ impl Json {
     /// Returns a place of a delta, which then names it.
     fn touch(&mut self, address: &[Link<ActorId>]) -> &mut Self {
         address.iter().fold(self, |place, link| match link {
-            Link::Key(key) => place.fields.object.store_mut().touched_mut().touch(key.clone()),
+            Link::Key(key) => place.fields.object.store_mut().touched_mut().touch(key.to_string()),
             Link::Item(id) => place.fields.array.store_mut().touch_item(*id),
         })
     }
@@ -216,7 +216,7 @@ impl Json {
         let Some((link, outer)) = address.split_last() else { return };
         let container = self.touch(outer);
         match link {
-            Link::Key(key) => container.fields.object.store_mut().touched_mut().update(key, |_| false),
+            Link::Key(key) => container.fields.object.store_mut().touched_mut().update(&key.to_string(), |_| false),
             Link::Item(id) => container.fields.array.store_mut().forget_item(*id),
         }
         if container.is_bottom() && container.places().next().is_none() {

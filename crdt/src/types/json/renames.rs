@@ -84,12 +84,15 @@ impl<A: Actor> Edit<'_, Json<A>> {
             self.write(&value)?;
         }
         let written = self.current();
-        for path in after.paths_of_texts() {
-            if let Some(string) = written.at(&path).filter(|place| !place.is_text()).map(Json::to_value) {
-                self.at(&path, |place| place.set_text(string.as_str().unwrap_or_default()))?;
+        let mut outcome = Ok(());
+        after.each_text(&mut Vec::new(), &mut |path| {
+            if outcome.is_ok()
+                && let Some(string) = written.at(path).filter(|place| !place.is_text()).map(Json::to_value)
+            {
+                outcome = self.at(path, |place| place.set_text(string.as_str().unwrap_or_default()));
             }
-        }
-        Ok(())
+        });
+        outcome
     }
 
     /// Makes the move of a postponed rename. The migration may have removed the object around its source.

@@ -100,7 +100,7 @@ impl Json {
             if place.has_atoms() || fields.array.store().is_some_and(List::has_slots) {
                 return None;
             }
-            if matches!(&address[..], [.., Link::Key(name), Link::Item(_)] if name == "logs")
+            if matches!(&address[..], [.., Link::Key(name), Link::Item(_)] if &**name == "logs")
                 && place.adds_yjs_updates()
             {
                 return Some(address);
@@ -153,7 +153,9 @@ impl Json {
 /// Returns the address of the rich text that a place is in, or else its own. A log has an id, and is no record of the app.
 fn outside_yjs_logs(address: &[Link<ActorId>]) -> &[Link<ActorId>] {
     match address {
-        [text @ .., Link::Key(logs), Link::Item(_), Link::Key(name)] if logs == "logs" && is_random_name(name) => text,
+        [text @ .., Link::Key(logs), Link::Item(_), Link::Key(name)] if &**logs == "logs" && is_random_name(name) => {
+            text
+        }
         _ => address,
     }
 }

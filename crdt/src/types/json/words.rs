@@ -297,7 +297,7 @@ impl<'j, A: Actor> Overlap<'j, A> {
         let (dots, characters) = self.place.characters();
         let text: String =
             dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
-        let value = conflicts::listed(text.into(), vec![Vec::new()]);
+        let value = conflicts::listed(text.into(), serde_json::json!([[]]));
         let edits = CausalContext::new();
         let note = ConflictNote {
             id: loser.id.clone(),

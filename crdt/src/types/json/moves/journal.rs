@@ -1,5 +1,7 @@
 //! Writes moves and removed elements to the [`Journal`].
 
+use std::sync::Arc;
+
 use causal::Actor;
 
 use crate::btree::BTreeMap;
@@ -15,13 +17,13 @@ impl<A: Actor> Journaled for A {
 
 impl<A: Actor> Journal<A> {
     /// Keeps an element as a state has it, whose context is `seen`.
-    pub(crate) fn remember(&mut self, address: &[Link<A>], element: &Json<A>, seen: &Dots<A>) -> &mut Removed<A> {
+    pub(crate) fn remember(&mut self, address: &[Link<A>], element: &Json<A>, seen: Arc<Dots<A>>) -> &mut Removed<A> {
         let number = self.new_number();
         let known = self.removed.entry(address.to_vec()).and_modify(|known| known.absorb(element));
         let removed = known.or_insert_with(|| {
             let mut removed = Removed::of(element.clone());
             if removed.is_whole {
-                removed.seen = seen.clone();
+                removed.seen = seen;
             }
             removed
         });

@@ -4,6 +4,8 @@
 //! them, and is hidden. Otherwise the [journal](crate::kernel::journal) has them, and a *rescue* moves them to a hidden element.
 //! Either is a conflict, and a restore is an ordinary move of it.
 
+use std::sync::Arc;
+
 use causal::Actor;
 
 use crate::btree::BTreeSet;
@@ -57,8 +59,8 @@ impl<A: Actor> Removed<A> {
     pub(crate) fn renamed(&self, renaming: &Renaming<A>) -> Self {
         let contents = Box::new(self.contents.renamed_state(renaming));
         let [omitted, outdated, dropped, seen] =
-            [&self.omitted, &self.outdated, &self.dropped, &self.seen].map(|dots| renaming.dots(dots));
-        Self { contents, omitted, outdated, dropped, seen, ..*self }
+            [&self.omitted, &self.outdated, &self.dropped, &*self.seen].map(|dots| renaming.dots(dots));
+        Self { contents, omitted, outdated, dropped, seen: Arc::new(seen), ..*self }
     }
 
     /// Returns those dots of another version of the element that were erased in this one.
@@ -165,7 +167,7 @@ impl<A: Actor> Moves<'_, A> {
         if let Some(copy) = self.state.place_at(&redirected.source).filter(|copy| copy.has_atoms())
             && self.destination(redirected.id()).is_some_and(|target| self.is_discarded(target))
         {
-            findings.journal.remember(&redirected.source, copy, &Dots::new());
+            findings.journal.remember(&redirected.source, copy, Arc::default());
         }
     }
 

@@ -1,5 +1,7 @@
 //! Observes the removals of whole elements, which [leave their contents alone](crate::types::json::moves).
 
+use std::sync::Arc;
+
 use causal::{Actor, Dot};
 
 use crate::DotStore as _;
@@ -88,7 +90,7 @@ impl<A: Actor> Observer<'_, A> {
             // The delta may have removed the copy too, and then nobody else has the contents.
             let seen = self.context_of(ours);
             let erased = ours.dots().intersection(self.merge.gone()).minus(self.delta.carried());
-            self.findings.journal.remember(&self.address, ours, &seen).omitted.union(&erased);
+            self.findings.journal.remember(&self.address, ours, seen).omitted.union(&erased);
         } else if !self.merge.is_own_edit && self.findings.journal.removed.contains_key(&self.address) {
             self.findings.is_due = true;
             if self.merge.is_named {
@@ -144,8 +146,12 @@ impl<A: Actor> Observer<'_, A> {
     }
 
     /// Returns the dots that the state has seen, without those that have moved out of an element.
-    pub(super) fn context_of(&self, element: &Json<A>) -> Dots<A> {
-        self.merge.own.minus(Side::of(element).carried())
+    pub(super) fn context_of(&self, element: &Json<A>) -> Arc<Dots<A>> {
+        let element = Side::of(element);
+        if element.carried().is_empty() {
+            return Arc::clone(self.own.get_or_init(|| Arc::new(self.merge.own.clone())));
+        }
+        Arc::new(self.merge.own.minus(element.carried()))
     }
 
     /// Keeps an element that the delta removes.
@@ -166,9 +172,9 @@ impl<A: Actor> Observer<'_, A> {
         }
         // An earlier removal has left its resets here.
         let is_rest = scope.discarded_at.is_some() && !journal.removed.contains_key(&self.address);
-        let removed = journal.remember(&self.address, ours, &seen);
+        let removed = journal.remember(&self.address, ours, seen);
         if let Some(seen) = seen_at_source {
-            removed.seen = seen;
+            removed.seen = Arc::new(seen);
         }
         removed.dropped.union(dropped);
         removed.is_own |= self.merge.is_own_edit;
@@ -199,15 +205,15 @@ impl<A: Actor> Observer<'_, A> {
         }
         let discarded_at = if scope.is_being_removed { None } else { scope.discarded_at };
         let Some(depth) = discarded_at else {
-            journal.remember(&self.address, ours, &Dots::new());
+            journal.remember(&self.address, ours, Arc::default());
             return;
         };
         if let Some(container) = journal.removed.get(&self.address[..depth])
             && container.contents.is_present(&self.address[depth..])
             && let Some(contents) = container.contents.place_at(&self.address[depth..]).cloned()
         {
-            let seen = container.seen.clone();
-            journal.remember(&self.address, &contents, &seen);
+            let seen = Arc::clone(&container.seen);
+            journal.remember(&self.address, &contents, seen);
         }
     }
 

@@ -75,7 +75,7 @@ impl<A: Actor> Observer<'_, A> {
         removed.seen = self.context_of(ours);
         // A node may load a repair before the removal that has caused it. No user has replaced the edits that it has erased.
         for (_, note) in ours.conflict_notes(Kind::Listed) {
-            removed.seen = removed.seen.minus(&note.edits);
+            removed.seen = removed.seen.minus(&note.edits).into();
         }
         removed.is_own = self.merge.is_own_edit;
         if !self.merge.is_own_edit {
