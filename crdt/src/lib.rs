@@ -39,7 +39,7 @@
 //! | | [`Replica`] | you store and send each delta yourself |
 //! | [`Map`] | [`AwMap`] | an empty value should mean the same as a missing key |
 //! | | [`DotMap`] | you write a merge rule of your own |
-//! | [`List::conflicts`] | [`Tree::conflicts`], `Json::all_conflicts` | the value is a tree or JSON. Both have `restore` and `dismiss` too |
+//! | [`List::conflicts`] | [`Map::conflicts`], [`Tree::conflicts`], `Json::all_conflicts` | the value is a map of structs, a tree or JSON. All have `restore` and `dismiss` too |
 //! | | [`MvRegister`], `Json::conflicts` | one field should show all its concurrent values, until the next write replaces them |
 //!
 //! # Modules
@@ -74,8 +74,8 @@
 //! | [`Hll`] | union |
 //! | [`ZSet`] | each score is a [`Num`]; rank in O(log n) |
 //! | [`Num`] | the last value set, plus the increments it has not seen |
-//! | [`Map`], nested to any depth | removal resets what it has seen; concurrent updates keep only their own effect |
-//! | [`AwMap`] | likewise, but a key exists only while its value has contents |
+//! | [`Map`], nested to any depth | the removal of a struct wins over edits, which are listed; in other values they keep only their own effect |
+//! | [`AwMap`] | removal resets what it has seen; a key exists only while its value has contents |
 //! | `Json` (feature `json`) | objects and arrays merge; of other writes the latest wins, and all are kept |
 //! | [`List`] | elements are any type; the latest move wins; a removal wins over moves and edits |
 //! | [`Tree`] | nodes are any type; the latest move wins unless it closes a cycle; edits that lose are listed |

@@ -168,6 +168,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             type Actor = #actor;
 
             const HAS_PAYLOADS: bool = true;
+            const IS_RECORD: bool = true;
 
             ::crdt::__by_field!(#merges);
             ::crdt::__by_field!({ #(#idents)* #unknown } agrees shows clear revert);

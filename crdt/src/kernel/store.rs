@@ -91,6 +91,10 @@ pub trait DotStore: Clone + Default + PartialEq {
     #[doc(hidden)]
     const FINDS_HIDDEN_CONFLICTS: bool = false;
 
+    /// Whether it is a derived struct, whose fields belong together. A `Map` does not show a part of one.
+    #[doc(hidden)]
+    const IS_RECORD: bool = false;
+
     /// Checks that dots live at the same place in both stores have equal payloads.
     ///
     /// [`State`](crate::State) also checks that no dot is at two different places.

@@ -128,6 +128,7 @@ impl<S: DotStore> DotStore for Boxed<S> {
 
     /// Always true: asking the inner type would recurse forever for a recursive type.
     const HAS_PAYLOADS: bool = true;
+    const IS_RECORD: bool = S::IS_RECORD;
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
         match (&self.store, &other.store) {

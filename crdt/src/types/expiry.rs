@@ -3,7 +3,7 @@
 use causal::DotFun;
 
 use crate::types::register::Held;
-use crate::{DotStore, Edit, Error, StoreBytes, dot_store, store_bytes};
+use crate::{DotStore, Edit, Error, StoreBytes, store_bytes};
 
 /// The expiry time of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,7 +59,18 @@ impl<S: DotStore> Default for Expiring<S> {
     }
 }
 
-dot_store!(Expiring<S: DotStore> by S::Actor { value: S, deadlines: DotFun<S::Actor, Held<Deadline>> });
+impl<S: DotStore> DotStore for Expiring<S> {
+    type Actor = S::Actor;
+
+    const HAS_PAYLOADS: bool = true;
+    const IS_RECORD: bool = S::IS_RECORD;
+
+    crate::__by_field!(
+        { value deadlines }
+        agrees join join_delta group visitors shows clear copies renamed repairs removed_by revert
+    );
+}
+
 store_bytes!(Expiring<S: StoreBytes> by S::Actor, "expiring" {
     value: S, deadlines: DotFun<S::Actor, Held<Deadline>>
 });

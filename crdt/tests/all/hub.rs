@@ -6,6 +6,7 @@ mod checked;
 mod deletion;
 mod holders;
 mod initial;
+mod map_records;
 mod removed;
 mod split;
 mod tree;

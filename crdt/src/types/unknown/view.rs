@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 
 use crate::btree::BTreeMap;
 use crate::bytes::item::unzigzag;
-use crate::bytes::tagged::{IN_BOX, convert};
+use crate::bytes::tagged::{IN_BOX, POSITIONAL, convert};
 use crate::bytes::{name_hash, put_varint};
+use crate::types::list::conflicts::has_edit;
 use crate::types::unknown::schema::{self, Schema};
 use crate::types::unknown::{Any, Unknown};
 use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, NodeId, Num, PathSegment, Text, Tree};
@@ -159,6 +160,26 @@ fn sequence(any: &Any<ActorId>, name: &str) -> Value {
     varints.chain(items.map(|bytes| item(name, false, bytes))).collect()
 }
 
+/// Returns whether a store with contents is a derived struct, as [`DotStore::IS_RECORD`](crate::DotStore) says in an app.
+fn is_record(any: &Any<ActorId>, name: &str) -> bool {
+    match (name, title_of(name), any.inner.store()) {
+        ("struct", ..) => true,
+        // The name of a box leaves out its contents. Only a derived struct has fields with names.
+        ("boxed", _, Some(inner)) => inner.fields.iter().any(|(id, _)| id.kind != POSITIONAL) || is_record(inner, name),
+        (_, Some(("expiring", parts)), _) => is_record(any.positional(0).unwrap_or(any), split(parts, ',')[0]),
+        _ => false,
+    }
+}
+
+/// Returns the record of an entry whose type has this name, if that is a member of a `Map` and was removed.
+fn removed_record<'a>(entry: &'a Any<ActorId>, name: &str) -> Option<&'a Any<ActorId>> {
+    let Some(("member", parts)) = title_of(name) else { return None };
+    if entry.positional(0).is_some_and(Any::shows) {
+        return None;
+    }
+    entry.positional(1).filter(|value| is_record(value, parts.trim_start_matches(',')))
+}
+
 /// Returns the JSON of a field, and its places that have several values. `names` are those of the document's types, and `kind` is
 /// the hash of the field's.
 pub(crate) fn view(fields: &Unknown, name: &str, kind: Option<[u8; 3]>, names: &[&str]) -> (Value, Vec<Siblings>) {
@@ -183,6 +204,8 @@ struct Viewer<'n> {
     path: Vec<PathSegment>,
     /// The places that have several values.
     siblings: Vec<Siblings>,
+    /// Whether the value of a conflict is being shown. The conflicts inside it are not listed, so it includes their edits.
+    is_in_conflict: bool,
 }
 
 impl<'n> Viewer<'n> {
@@ -198,7 +221,18 @@ impl<'n> Viewer<'n> {
             };
         }
         let (titles, path, siblings) = (vec![""], Vec::new(), Vec::new());
-        Self { names: by_hash, boxes, in_box: "", schema, titles, empty_fields: 0, depth: 0, path, siblings }
+        Self {
+            names: by_hash,
+            boxes,
+            in_box: "",
+            schema,
+            titles,
+            empty_fields: 0,
+            depth: 0,
+            path,
+            siblings,
+            is_in_conflict: false,
+        }
     }
 
     /// Shows the field with a name. If it has had several types, their values are siblings. If it is empty, it has the
@@ -330,14 +364,17 @@ impl<'n> Viewer<'n> {
     /// Runs `show` without listing the siblings that it meets.
     fn unlisted(&mut self, show: impl FnOnce(&mut Self) -> Vec<Value>) -> Vec<Value> {
         let siblings = std::mem::take(&mut self.siblings);
+        let was_in_conflict = std::mem::replace(&mut self.is_in_conflict, true);
         let values = show(self);
+        self.is_in_conflict = was_in_conflict;
         self.siblings = siblings;
         values
     }
 
     /// Returns an array. Each of its siblings has one more element, which was removed while it was edited.
-    fn with_removed(&mut self, shown: Vec<Value>, removed: Vec<Value>) -> Value {
-        if removed.is_empty() {
+    fn with_removed(&mut self, mut shown: Vec<Value>, removed: Vec<Value>) -> Value {
+        if removed.is_empty() || self.is_in_conflict {
+            shown.extend(removed);
             return shown.into();
         }
         let with = |element: Value| Value::from([shown.clone(), vec![element]].concat());
@@ -352,12 +389,23 @@ impl<'n> Viewer<'n> {
         json.to_value()
     }
 
+    /// Returns an object. A record that was removed while it was edited is left out, and is a sibling of `null` at its key.
     fn map(&mut self, any: &Any<ActorId>, key: &str, inner: &str) -> Value {
-        let entries = any.entries().filter(|(_, any)| any.shows()).map(|(bytes, any)| {
+        let mut members = serde_json::Map::new();
+        for (bytes, entry) in any.entries().filter(|(_, entry)| entry.shows()) {
             let key = key_of(item(key, true, bytes));
-            (key.clone(), self.under(PathSegment::Name(key), |it| it.store(any, inner)))
-        });
-        Value::Object(entries.collect())
+            self.path.push(PathSegment::Name(key.clone()));
+            match removed_record(entry, inner) {
+                Some(record) if !has_edit(record) => {}
+                Some(_) if !self.is_in_conflict => {
+                    let siblings = self.unlisted(|it| vec![Value::Null, it.store(entry, inner)]);
+                    self.siblings.push((self.path.clone(), siblings));
+                }
+                _ => _ = members.insert(key, self.store(entry, inner)),
+            }
+            self.path.pop();
+        }
+        Value::Object(members)
     }
 
     /// Shows a struct, a box, or a place whose payloads have this name.
