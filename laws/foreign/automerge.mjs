@@ -3,6 +3,7 @@
 import * as A from "@automerge/automerge";
 
 import { REJECTED, serve } from "../adapters/laws.mjs";
+import { span } from "./utf16.mjs";
 
 const [kind, isNaive] = process.argv.slice(2);
 // All replicas start from one change that creates the containers.
@@ -20,7 +21,8 @@ class Replica {
     this.doc = A.change(this.doc, { time: 0 }, (doc) => {
       if (add) doc.counter.increment(add);
       else if (set) doc.map[set[0]] = set[1];
-      else if (kind === "text") A.splice(doc, ["text"], insert?.[0] ?? remove, insert ? 0 : 1, insert?.[1]);
+      else if (kind === "text" && insert) A.splice(doc, ["text"], span(doc.text, insert[0])[0], 0, insert[1]);
+      else if (kind === "text") A.splice(doc, ["text"], ...span(doc.text, remove));
       else if (insert) doc.list.splice(insert[0], 0, insert[1]);
       else if (kind === "list") doc.list.splice(remove, 1);
       else delete doc.map[remove];
@@ -55,4 +57,4 @@ class Replica {
   }
 }
 
-serve(Replica, "any-order");
+serve(Replica);

@@ -3,6 +3,7 @@
 import { LoroDoc, UndoManager } from "loro-crdt";
 
 import { REJECTED, serve } from "../adapters/laws.mjs";
+import { span } from "./utf16.mjs";
 
 const [kind, isNaive] = process.argv.slice(2);
 
@@ -27,6 +28,8 @@ class Replica {
     return this.updateOf(() => {
       if (add) this.type.increment(add);
       else if (set) this.type.set(...set);
+      else if (kind === "Text" && insert) this.type.insert(span(this.type.toString(), insert[0])[0], insert[1]);
+      else if (kind === "Text") this.type.delete(...span(this.type.toString(), remove));
       else if (insert) this.type.insert(...insert);
       else this.type.delete(remove, 1);
     }) ?? REJECTED;
@@ -65,4 +68,4 @@ class Replica {
   }
 }
 
-serve(Replica, "any-order");
+serve(Replica);

@@ -42,4 +42,4 @@ def finding() -> None:
 if sys.argv[1:] == ["finding"]:
     finding()
 else:
-    serve(Replica, "any-order")
+    serve(Replica)

@@ -3,6 +3,7 @@
 import * as Y from "yjs";
 
 import { serve } from "../adapters/laws.mjs";
+import { span } from "./utf16.mjs";
 
 const kind = process.argv[2];
 
@@ -28,7 +29,9 @@ class Replica {
   edit({ set, insert, remove }) {
     return this.updateOf(() => {
       if (set) this.type.set(...set);
-      else if (insert) this.type.insert(insert[0], kind === "text" ? insert[1] : [insert[1]]);
+      else if (kind === "text" && insert) this.type.insert(span(this.type.toString(), insert[0])[0], insert[1]);
+      else if (kind === "text") this.type.delete(...span(this.type.toString(), remove));
+      else if (insert) this.type.insert(insert[0], [insert[1]]);
       else this.type.delete(remove, 1);
     });
   }
@@ -69,4 +72,4 @@ class Replica {
   }
 }
 
-serve(Replica, "any-order");
+serve(Replica);

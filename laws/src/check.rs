@@ -1,39 +1,24 @@
-//! [`Check`], which tests a Rust type.
+//! [`check`] and [`Check`], which test a Rust type.
 
 use std::any::Any;
 
 use crate::diagram::name;
 use crate::engine::guarded;
-use crate::search::{Bound, Error, Search, Settings, options_off};
-use crate::spec::Spec;
+use crate::failure::ASSUMPTIONS_HINT;
+use crate::replica::{Command, Replica, Testable, Value};
+use crate::search::{Error, Search};
+use crate::settings::{Assumption, Bound, Settings};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
-/// The command type of a replica.
-pub type Command<R> = <<R as Replica>::Spec as Spec>::Command;
-/// The value type of a replica.
-pub type Value<R> = <<R as Replica>::Spec as Spec>::Value;
-
-/// One replica of the type under test. [`Check`] is told what else it can do.
-pub trait Replica: Sized + 'static {
-    /// The specification: one of [`spec`](crate::spec), or your own.
-    type Spec: Spec + Default;
-    /// The operation or delta that an edit sends to the others; `()` for a state-based type.
-    type Update;
-
-    /// Creates an empty replica. The ids are 0, 1 and 2, or more with [`Check::replicas`].
-    fn new(id: u8) -> Self;
-
-    /// Executes a command on this replica, and returns the update for the others.
-    fn edit(&mut self, command: &Command<Self>) -> Self::Update;
-
-    /// Returns the current value.
-    fn read(&self) -> Value<Self>;
-
-    /// Returns whether the replica would execute a command now. Others are skipped.
-    fn accepts(&self, command: &Command<Self>) -> bool {
-        let _ = command;
-        true
-    }
+/// Starts the check of a type, with up to eight replicas and no [assumption](Check::assume).
+///
+/// Tell it what a [`Replica`] can do, at least [`updates`](Check::updates) or [`states`](Check::states), and [`run`](Check::run)
+/// it. The [README](crate#in-rust) has an example.
+pub fn check<T: Testable>() -> Check<T::Replica> {
+    let mut check = Check::new();
+    check.settings = Settings::STRONGEST;
+    check.runs_on_drop = true;
+    T::Replica::with_capabilities(check)
 }
 
 type Apply<R> = Box<dyn Fn(&mut R, &<R as Replica>::Update)>;
@@ -57,10 +42,13 @@ type Report = Box<dyn Any>;
 type Collect<R> = Box<dyn Fn(&mut R, &[Report])>;
 
 /// The test of a type: its capabilities, and the settings of the search. It needs updates, states or both.
-#[must_use = "nothing is checked before `run`"]
+///
+/// One from [`check`] cannot pass unchecked: if it is dropped without a [`run`](Self::run), it runs then.
+#[must_use = "end a check with `run`"]
 pub struct Check<R: Replica> {
     replicas: Vec<R>,
     settings: Settings,
+    runs_on_drop: bool,
     apply: Option<(Delivery, Apply<R>)>,
     join: Option<Join<R::Update>>,
     send: Option<Send<R>>,
@@ -83,45 +71,50 @@ impl<R: Replica> std::fmt::Debug for Check<R> {
     }
 }
 
-impl<R: Replica> Default for Check<R> {
-    fn default() -> Self {
-        Self::new()
+impl<R: Replica> Drop for Check<R> {
+    fn drop(&mut self) {
+        if self.runs_on_drop && !std::thread::panicking() {
+            self.run_and_print();
+        }
     }
 }
 
 impl<R: Replica> Check<R> {
-    /// Starts a test without capabilities.
+    /// Starts a check with three replicas and every [`Assumption`], as in release 0.6.0. [`check`] finds more.
+    #[expect(clippy::new_without_default, reason = "the default is `check`")]
     pub fn new() -> Self {
-        let (replicas, settings, apply, send, reload, compact, undo, size, set_clock) = Default::default();
-        let (join, collector, reports, back_up, invariants, canonical_state) = Default::default();
         Self {
-            replicas,
-            settings,
-            apply,
-            join,
-            send,
-            reload,
-            compact,
-            undo,
-            size,
-            set_clock,
-            collector,
-            reports,
-            back_up,
-            invariants,
-            canonical_state,
+            replicas: Vec::new(),
+            settings: Settings::NARROWEST,
+            runs_on_drop: false,
+            apply: None,
+            join: None,
+            send: None,
+            reload: None,
+            compact: None,
+            undo: None,
+            size: None,
+            set_clock: None,
+            collector: None,
+            reports: Vec::new(),
+            back_up: None,
+            invariants: Vec::new(),
+            canonical_state: None,
         }
     }
 
-    /// Sends each edit's operation or delta to the other replicas, with these guarantees.
-    pub fn updates(self, delivery: Delivery, apply: impl Fn(&mut R, &R::Update) + 'static) -> Self {
-        Self { apply: Some((delivery, Box::new(apply))), ..self }
+    /// Sends each edit's operation or delta to the other replicas, with these guarantees. Any but
+    /// [`Delivery::AnyOrder`] is an assumption, which a pass names.
+    pub fn updates(mut self, delivery: Delivery, apply: impl Fn(&mut R, &R::Update) + 'static) -> Self {
+        self.apply = Some((delivery, Box::new(apply)));
+        self
     }
 
     /// Joins updates before they are delivered, in a third of the runs. Applying `join(first, second)` must equal applying
     /// the two in that order. They may be of different authors, and may be joins themselves.
-    pub fn joined_updates(self, join: Join<R::Update>) -> Self {
-        Self { join: Some(join), ..self }
+    pub fn joined_updates(mut self, join: Join<R::Update>) -> Self {
+        self.join = Some(join);
+        self
     }
 
     /// Merges whole replicas into each other, also old copies, and each into itself.
@@ -133,22 +126,25 @@ impl<R: Replica> Check<R> {
     }
 
     /// Like [`Self::states`], for a type whose state is something else than a clone, such as bytes.
-    pub fn sent_states<T: 'static>(self, state: fn(&R) -> T, merge: fn(&mut R, &T)) -> Self {
+    pub fn sent_states<T: 'static>(mut self, state: fn(&R) -> T, merge: fn(&mut R, &T)) -> Self {
         let send = move |replica: &R| -> State<R> {
             let state = state(replica);
             Box::new(move |other| merge(other, &state))
         };
-        Self { send: Some(Box::new(send)), ..self }
+        self.send = Some(Box::new(send));
+        self
     }
 
     /// Restarts replicas from what they save. `load` also gets the replica's id.
-    pub fn saving<T: 'static>(self, save: fn(&R) -> T, load: fn(u8, T) -> R) -> Self {
-        Self { reload: Some(Box::new(move |id, replica| load(id, save(replica)))), ..self }
+    pub fn saving<T: 'static>(mut self, save: fn(&R) -> T, load: fn(u8, T) -> R) -> Self {
+        self.reload = Some(Box::new(move |id, replica| load(id, save(replica))));
+        self
     }
 
     /// Compacts a replica at times when all replicas have all edits. No older message arrives after that.
-    pub fn compaction(self, compact: fn(&mut R)) -> Self {
-        Self { compact: Some(compact), ..self }
+    pub fn compaction(mut self, compact: fn(&mut R)) -> Self {
+        self.compact = Some(compact);
+        self
     }
 
     /// Collects garbage at any time, also while updates and states are on their way. It must keep the value, and must not change
@@ -156,24 +152,26 @@ impl<R: Replica> Check<R> {
     ///
     /// `report` returns what a replica tells the others, such as its version vector, or `()`. `collect` gets the last report of
     /// each replica, by id. Its own is current. The others may be old, or may overtake their senders' updates.
-    pub fn garbage_collection<T: 'static>(self, report: fn(&R) -> T, collect: fn(&mut R, &[&T])) -> Self {
+    pub fn garbage_collection<T: 'static>(mut self, report: fn(&R) -> T, collect: fn(&mut R, &[&T])) -> Self {
         let collect = move |replica: &mut R, reports: &[Report]| {
             let reports: Vec<&T> = reports.iter().filter_map(|report| report.downcast_ref()).collect();
             collect(replica, &reports);
         };
         let collector = Collector { report: Box::new(move |it| Box::new(report(it))), collect: Box::new(collect) };
-        Self { collector: Some(collector), ..self }
+        self.collector = Some(collector);
+        self
     }
 
     /// Rolls replicas back by a few steps, as a crash before a write or a restored backup does. Others may have the lost edits.
     ///
     /// `restore` gets the replica's id, and the number of its restores in this run, from which it can make a new actor.
-    pub fn crashes<T: 'static>(self, save: fn(&R) -> T, restore: fn(u8, u8, &T) -> R) -> Self {
+    pub fn crashes<T: 'static>(mut self, save: fn(&R) -> T, restore: fn(u8, u8, &T) -> R) -> Self {
         let back_up = move |replica: &R| -> Backup<R> {
             let saved = save(replica);
             Box::new(move |id, incarnation| restore(id, incarnation, &saved))
         };
-        Self { back_up: Some(Box::new(back_up)), ..self }
+        self.back_up = Some(Box::new(back_up));
+        self
     }
 
     /// Adds a check of a replica's state after each step. It returns the description of what is wrong.
@@ -184,31 +182,39 @@ impl<R: Replica> Check<R> {
 
     /// Requires that replicas with the same edits have the same `state`, which finds a divergence before any value shows it.
     /// In a run, that ends with the first compaction or garbage collection.
-    pub fn equal_states(self, state: fn(&R) -> Vec<u8>) -> Self {
-        Self { canonical_state: Some(state), ..self }
+    pub fn equal_states(mut self, state: fn(&R) -> Vec<u8>) -> Self {
+        self.canonical_state = Some(state);
+        self
     }
 
     /// Undoes the last edit of a replica. `undo` returns `None` if there is none. Undos right after edits must restore the
     /// values before those, one by one; after any undo, replicas need only converge.
-    pub fn undo(self, undo: Undo<R>) -> Self {
-        Self { undo: Some(undo), ..self }
+    pub fn undo(mut self, undo: Undo<R>) -> Self {
+        self.undo = Some(undo);
+        self
     }
 
     /// Holds the size of a replica to a bound, also in runs of a hundred edits: after each step, or after each compaction if
     /// the type has that.
     pub fn bounded(mut self, size: fn(&R) -> usize, bound: Bound) -> Self {
         self.settings.bound = Some(bound);
-        Self { size: Some(size), ..self }
+        self.size = Some(size);
+        self
     }
 
-    /// Gives some runs more than three replicas, up to this number. It is at most 16.
+    /// Sets the most replicas in a run, from 3 to 16.
     pub fn replicas(mut self, replicas: usize) -> Self {
         self.settings.replicas = replicas;
         self
     }
 
-    /// Gives some runs values of every [`Variety`](crate::spec::Variety): many elements, unusual keys, and characters beyond
-    /// the Basic Multilingual Plane. Use it unless your adapter takes only the usual values.
+    /// States something that the type relies on. The check then has no run that breaks it.
+    pub fn assume(mut self, assumption: Assumption) -> Self {
+        self.settings.assume(assumption);
+        self
+    }
+
+    /// Takes back [`Assumption::UsualValues`], which [`Self::new`] makes.
     pub fn wide_values(mut self) -> Self {
         self.settings.has_wide_values = true;
         self
@@ -216,8 +222,9 @@ impl<R: Replica> Check<R> {
 
     /// Sets a replica's wall clock before each of its steps, in milliseconds since 1970. In half of the runs, clocks are up to
     /// an hour ahead or behind, stand still or are set back. An edit must still win over those that it saw.
-    pub fn skewed_clocks(self, set_clock: fn(&mut R, u64)) -> Self {
-        Self { set_clock: Some(set_clock), ..self }
+    pub fn skewed_clocks(mut self, set_clock: fn(&mut R, u64)) -> Self {
+        self.set_clock = Some(set_clock);
+        self
     }
 
     /// Sets the number of schedules, which is 1,000 by default.
@@ -237,23 +244,28 @@ impl<R: Replica> Check<R> {
     /// # Errors
     /// [`Error`].
     pub fn try_run(mut self) -> Result<(), Error> {
-        Search { spec: &R::Spec::default(), settings: self.settings, subject: &mut self }.check(&mut |_| {})
+        self.search(&R::Spec::default()).check(&mut |_| {}).map(drop)
     }
 
     /// Searches for a failure. If the environment variable `LAWS_HTML` names a file, its page is written there.
-    /// A pass prints the options that were off, which `cargo test -- --show-output` shows.
+    /// A pass prints what it has assumed, which `cargo test -- --show-output` shows.
     ///
     /// # Panics
-    /// With the diagram of the failure, and the call that replays it.
+    /// With the diagram of the failure, and the call that replays it. Also if no edit has changed any value.
     #[track_caller]
-    pub fn run(self) {
-        let off: Vec<&str> = options_off(&self, self.settings).iter().map(|option| option.in_rust).collect();
-        let runs = self.settings.runs;
-        report(self.try_run());
-        println!("passed: {}, {runs} schedules", R::Spec::NAME);
-        if !off.is_empty() {
-            println!("These options of `Check` were off: {}.", off.join(", "));
-        }
+    pub fn run(mut self) {
+        self.run_and_print();
+    }
+
+    #[track_caller]
+    fn run_and_print(&mut self) {
+        let pass = report(self.search(&R::Spec::default()).check(&mut |_| {}));
+        println!("{}", pass.describe(self, self.settings, |capability| Some(capability.method)));
+    }
+
+    fn search<'s>(&'s mut self, spec: &'s R::Spec) -> Search<'s, R::Spec, Self> {
+        self.runs_on_drop = false;
+        Search { spec, settings: self.settings, subject: self }
     }
 
     /// Runs only the schedule of a [saved](crate::Failure::saved) failure, as a regression test.
@@ -262,14 +274,14 @@ impl<R: Replica> Check<R> {
     /// If it still fails, or is none of this specification and these capabilities.
     #[track_caller]
     pub fn replay(mut self, saved: &str) {
-        report(Search { spec: &R::Spec::default(), settings: self.settings, subject: &mut self }.replay(saved));
+        report(self.search(&R::Spec::default()).replay(saved));
     }
 }
 
 #[track_caller]
-fn report(outcome: Result<(), Error>) {
+fn report<T>(outcome: Result<T, Error>) -> T {
     let failure = match outcome {
-        Ok(()) => return,
+        Ok(passed) => return passed,
         Err(Error::Failed(failure)) => failure,
         Err(other) => panic!("{other}"),
     };
@@ -279,7 +291,7 @@ fn report(outcome: Result<(), Error>) {
         Some((Err(why), path)) => format!("Cannot write {}: {why}", path.display()),
         None => "LAWS_HTML=failure.html writes a page that steps through it.".to_owned(),
     };
-    panic!("{failure}\n\n{page} As a regression test:\n.replay(r##\"{}\"##)", failure.saved);
+    panic!("{failure}\n\n{ASSUMPTIONS_HINT}\n{page} As a regression test:\n.replay(r##\"{}\"##)", failure.saved);
 }
 
 impl<R: Replica> Subject<R::Spec> for Check<R> {

@@ -8,7 +8,7 @@ use crate::diagram::{Diagram, Row};
 use crate::engine::schedule::replicas_of;
 use crate::engine::{Action, REPLICAS, Step};
 use crate::history::EDITS;
-use crate::search::Bound;
+use crate::settings::Bound;
 use crate::setup::{MAX_REPLICAS, Setup};
 use crate::spec::Spec;
 use crate::subject::Fault;
@@ -18,7 +18,13 @@ const FORMAT: u32 = 1;
 const FORMAT_WITH_SETUP: u32 = 2;
 /// An earlier release would replay such a failure without its joins, and pass.
 const FORMAT_WITH_JOINS: u32 = 3;
+/// It would also ignore gaps, and read after each step.
+const FORMAT_WITH_GAPS_OR_UNREAD: u32 = 4;
 const MAX_STEPS: usize = 20_000;
+
+/// The line that follows a failure.
+pub(crate) const ASSUMPTIONS_HINT: &str =
+    "If the type never meets such steps, state what it relies on: see \"Assumptions\" in the README of `laws`.";
 
 /// A shrunk schedule that fails.
 #[derive(Clone, Debug)]
@@ -30,7 +36,7 @@ pub struct Failure {
     pub saved: String,
     /// The seed of the schedule before it was shrunk.
     pub seed: Option<u64>,
-    /// Whether a [`Program`](crate::Program) crashed, hung or broke the protocol, as opposed to breaking a law.
+    /// Whether a program under `dotted-laws` crashed, hung or broke the protocol, as opposed to breaking a law.
     pub is_of_program: bool,
     /// The end of what a program wrote to its standard error during the run.
     pub log: String,
@@ -72,6 +78,7 @@ impl Saved<serde_json::Value> {
         steps: &[Step<S::Command>],
     ) -> String {
         let format = match setup.batching {
+            _ if setup.checks_gaps || setup.skips_reads => FORMAT_WITH_GAPS_OR_UNREAD,
             Some(_) => FORMAT_WITH_JOINS,
             None if setup.is_default() => FORMAT,
             None => FORMAT_WITH_SETUP,
@@ -83,7 +90,7 @@ impl Saved<serde_json::Value> {
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let saved: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))
             .map_err(|why| format!("not a saved failure: {why}"))?;
-        if [FORMAT, FORMAT_WITH_SETUP, FORMAT_WITH_JOINS].contains(&saved.format) {
+        if (FORMAT..=FORMAT_WITH_GAPS_OR_UNREAD).contains(&saved.format) {
             Ok(saved)
         } else {
             Err(format!("the saved failure has format {}, which a later release wrote", saved.format))
@@ -109,15 +116,5 @@ impl Saved<serde_json::Value> {
         } else {
             Ok(steps)
         }
-    }
-}
-
-impl Failure {
-    /// Returns the name of the specification of a saved failure.
-    ///
-    /// # Errors
-    /// If the text is none.
-    pub fn spec_of(saved: &str) -> Result<String, String> {
-        Saved::read(saved).map(|saved| saved.spec)
     }
 }

@@ -6,9 +6,10 @@ use fastrand::Rng;
 
 use crate::engine::schedule::Drawing;
 use crate::engine::{Abilities, REPLICAS, Step};
-use crate::search::{Bound, Settings};
+use crate::settings::{Bound, Settings};
 use crate::setup::{Batching, Setup};
 use crate::spec::{Focus, Variety};
+use crate::subject::Delivery;
 
 /// With a bound on size, one run in so many is long enough to show growth.
 pub(crate) const GROWTH_EVERY: u64 = 25;
@@ -89,6 +90,16 @@ pub(crate) struct Plan<C> {
     pub(crate) steps: Vec<Step<C>>,
     /// The bound that holds in it. It is meant for three replicas and the usual values.
     pub(crate) bound: Option<Bound>,
+    /// The number of its first steps that are repeated without reads, if any are.
+    unread_steps: Option<usize>,
+}
+
+impl<C: Clone> Plan<C> {
+    /// Returns the run that is repeated without reads, if this one has such.
+    pub(crate) fn repetition(&self) -> Option<Self> {
+        let steps = self.steps[..self.unread_steps?].to_vec();
+        Some(Self { setup: Setup { skips_reads: true, ..self.setup.clone() }, steps, bound: None, unread_steps: None })
+    }
 }
 
 /// What the runs of one search are drawn from.
@@ -186,7 +197,19 @@ impl<C: Clone + Debug> Planner<'_, C> {
             setup.batching = Some(Batching::draw(&mut random));
         }
         let bound = self.settings.bound.filter(|_| matches!(shape, Shape::Mixed(_)) && !has_edges);
-        Plan { setup, steps: drawing.finish(), bound }
+        // A state with gaps suspends the checks of its receiver, so some runs have none.
+        let may_send_gaps = self.abilities.merges && self.abilities.delivery == Some(Delivery::AnyOrder);
+        setup.checks_gaps = self.settings.checks_gaps && (!may_send_gaps || random.u8(..4) > 0);
+        let before_sync = drawing.len();
+        let steps = drawing.finish();
+        // The last sync often repairs what a missing read has caused, so most repetitions end earlier.
+        let unread_steps = match random.u8(..12) {
+            0 => Some(steps.len()),
+            1 => Some(before_sync),
+            2 => Some(random.usize(..=before_sync)),
+            _ => None,
+        };
+        Plan { setup, steps, bound, unread_steps }
     }
 
     fn replicas(&self, random: &mut Rng) -> usize {
@@ -204,7 +227,7 @@ pub fn draw<C: Clone + Debug>(abilities: Abilities, seed: u64, generate: &dyn Fn
         generate: &|random, _| generate(random),
         may_add: &|_| true,
         has_long_runs: false,
-        settings: Settings::default(),
+        settings: Settings::NARROWEST,
         abilities,
         has_clock: false,
         joins: false,

@@ -4,43 +4,17 @@ use std::fmt;
 
 use crate::engine::{self, Action, REPLICAS, Step, schedule};
 use crate::failure::{Failure, Saved};
+use crate::pass::Pass;
 use crate::plan::{GROWTH_EVERY, Plan, Planner, Values};
+use crate::settings::{Bound, Settings};
 use crate::setup::{MAX_REPLICAS, Setup};
 use crate::spec::Variety::{Few, Many, Prefixes, Unusual};
 use crate::spec::{Spec, Variety};
 use crate::subject::{Fault, Subject};
-use crate::world::{self, Found};
+use crate::world::{self, Found, Run};
 
-/// A bound on the size of a replica, in the unit in which it measures itself. It must not depend on the number of edits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Bound {
-    /// The size that is allowed in any case. It is checked in runs of three replicas.
-    pub base: u64,
-    /// The further size that is allowed for each number, string or other primitive in the replica's value.
-    pub per_element: u64,
-}
-
-/// The settings of a search.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The number of schedules: 1,000 by default.
-    pub runs: u64,
-    /// The seed of the first schedule. The others count up from it.
-    pub seed: u64,
-    /// The bound on the size of a replica, if it is to be checked.
-    pub bound: Option<Bound>,
-    /// The most replicas in a run: from 3, the default, to 16.
-    pub replicas: usize,
-    /// Whether some runs have values of every [`Variety`]. By default they do not.
-    pub has_wide_values: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { runs: 1_000, seed: 0, bound: None, replicas: REPLICAS, has_wide_values: false }
-    }
-}
+/// The number of times that a difference between runs with and without reads must show again. Otherwise it is put down to chance.
+const CONFIRMATIONS: usize = 24;
 
 /// The reason that a check has not passed.
 #[non_exhaustive]
@@ -75,13 +49,12 @@ pub(crate) struct Search<'s, S, T> {
 }
 
 impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
-    /// Runs a schedule. Returns its number of edits if it passes.
     fn run(
         &mut self,
         setup: &Setup,
         steps: &[Step<S::Command>],
         bound: Option<Bound>,
-    ) -> Result<usize, Box<Found<S::Command>>> {
+    ) -> Result<Run<S::Value>, Box<Found<S::Command>>> {
         world::run(self.spec, self.subject, setup, bound, steps)
     }
 
@@ -102,6 +75,20 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         let mut passes =
             |by_states| self.run(&Setup::default(), &schedule::trial(&commands, abilities, by_states), None).is_ok();
         !commands.is_empty() && passes(false) && passes(true)
+    }
+
+    /// Returns whether a repetition has failed only because the type draws random numbers, as for its ids or positions.
+    fn fails_by_chance(&mut self, repetition: &Plan<S::Command>) -> bool {
+        let Plan { setup, steps, .. } = repetition;
+        let with_reads = Setup { skips_reads: false, ..setup.clone() };
+        let Ok(first) = self.run(&with_reads, steps, None) else { return false };
+        for _ in 0..CONFIRMATIONS {
+            let is_same = self.run(&with_reads, steps, None).is_ok_and(|again| again == first);
+            if !is_same || self.run(setup, steps, None).is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Shrinks the steps of a failure, and then its setup.
@@ -138,7 +125,7 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
     }
 
     /// Runs all schedules, short ones first, and reports the number of those that have passed to `progress`.
-    pub(crate) fn check(&mut self, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+    pub(crate) fn check(&mut self, progress: &mut dyn FnMut(u64)) -> Result<Pass, Error> {
         self.check_abilities()?;
         if self.settings.bound.is_some() && self.settings.runs < GROWTH_EVERY {
             return Err(Error::Unusable(format!("a bound on size needs {GROWTH_EVERY} runs, one of which is long")));
@@ -164,17 +151,36 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
             joins: self.subject.joins(),
             varieties: self.varieties(),
         };
-        let mut edits = 0;
-        for run in 0..self.settings.runs {
-            let seed = self.settings.seed.wrapping_add(run);
+        let mut pass = Pass::default();
+        let (mut has_edits, mut has_changes) = (false, false);
+        for number in 0..self.settings.runs {
+            let seed = self.settings.seed.wrapping_add(number);
             let plan = planner.draw(seed);
-            match self.run(&plan.setup, &plan.steps, plan.bound) {
-                Ok(more) => edits += more,
+            let run = match self.run(&plan.setup, &plan.steps, plan.bound) {
+                Ok(run) => run,
                 Err(found) => return Err(self.shrink(*found, plan, seed)),
+            };
+            has_edits |= run.edits > 0;
+            has_changes |= run.has_changes;
+            pass.rejected += run.rejected;
+            if self.settings.skips_reads
+                && !pass.is_random
+                && let Some(repetition) = plan.repetition()
+                && let Err(found) = self.run(&repetition.setup, &repetition.steps, None)
+            {
+                pass.is_random = matches!(found.fault, Fault::Violation(_)) && self.fails_by_chance(&repetition);
+                if !pass.is_random {
+                    return Err(self.shrink(*found, repetition, seed));
+                }
             }
-            progress(run + 1);
+            progress(number + 1);
         }
-        require_edits(edits > 0)
+        require_edits(has_edits)?;
+        if !has_changes {
+            let why = "no edit changed any value, so nothing was checked: `edit` ignores its commands, or `read` their effect";
+            return Err(Error::Unusable(why.to_owned()));
+        }
+        Ok(pass)
     }
 
     /// Runs a saved failure, and then syncs all replicas. Its bound on size holds unless the settings have one.
@@ -196,38 +202,9 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         let bound = self.settings.bound;
         self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup.clone(), bound, None))?;
         schedule::sync(&mut steps, setup.replicas, 0, abilities, false);
-        let edits = self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup, bound, None))?;
-        require_edits(edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
+        let run = self.run(&setup, &steps, bound).map_err(|found| failure::<S>(*found, setup, bound, None))?;
+        require_edits(run.edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
     }
-}
-
-/// A part of a check that its user turns on.
-pub(crate) struct CheckOption {
-    is_on: bool,
-    pub(crate) in_rust: &'static str,
-    pub(crate) for_program: Option<&'static str>,
-}
-
-/// Returns the options that a check does not use, so that a pass claims no more than it has shown.
-pub(crate) fn options_off<S: Spec>(subject: &impl Subject<S>, settings: Settings) -> Vec<CheckOption> {
-    let abilities = subject.abilities();
-    let option = |is_on, in_rust, for_program| CheckOption { is_on, in_rust, for_program: Some(for_program) };
-    let mut options = vec![
-        option(settings.replicas > REPLICAS, "replicas", "--replicas"),
-        option(settings.has_wide_values, "wide_values", "--wide-values"),
-        option(settings.bound.is_some(), "bounded", "--max-size"),
-        option(abilities.delivery.is_some(), "updates", "apply"),
-        option(subject.joins(), "joined_updates", "join_updates"),
-        option(abilities.merges, "states", "state and merge"),
-        option(abilities.saves, "saving", "save and load"),
-        option(abilities.compacts, "compaction", "compact"),
-        option(abilities.collects, "garbage_collection", "gc_report and collect_garbage"),
-        CheckOption { is_on: abilities.crashes, in_rust: "crashes", for_program: None },
-        option(abilities.undoes, "undo", "undo"),
-        option(subject.has_clock(), "skewed_clocks", "set_wall_clock"),
-    ];
-    options.retain(|option| !option.is_on);
-    options
 }
 
 fn failure<S: Spec>(found: Found<S::Command>, setup: Setup, bound: Option<Bound>, seed: Option<u64>) -> Error {

@@ -1,4 +1,6 @@
-//! The settings of one run: the number of replicas, the skew of their clocks, and whether updates are joined.
+//! The settings of one run: the number of replicas, the skew of their clocks, whether updates are joined, and the further checks.
+
+use std::ops::Not;
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -65,11 +67,17 @@ pub(crate) struct Setup {
     pub(crate) clocks: Vec<Clock>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batching: Option<Batching>,
+    /// Whether replicas with gaps send their states, and each edit must show at its replica.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) checks_gaps: bool,
+    /// Whether the run is repeated without reads.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) skips_reads: bool,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { replicas: REPLICAS, clocks: Vec::new(), batching: None }
+        Self { replicas: REPLICAS, clocks: Vec::new(), batching: None, checks_gaps: false, skips_reads: false }
     }
 }
 
@@ -94,6 +102,12 @@ impl Setup {
         }
         if self.batching.is_some() {
             simpler.push(Self { batching: None, ..self.clone() });
+        }
+        if self.checks_gaps {
+            simpler.push(Self { checks_gaps: false, ..self.clone() });
+        }
+        if self.skips_reads {
+            simpler.push(Self { skips_reads: false, ..self.clone() });
         }
         for at in 0..self.clocks.len() {
             let mut other = self.clone();

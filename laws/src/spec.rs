@@ -30,7 +30,7 @@ pub use tree::{Tree, TreeCommand, TreeNode};
 
 use crate::history::History;
 
-/// The values of a run, where they are not the usual ones. All but the first need [`wide_values`](crate::Check::wide_values).
+/// The values of a run, where they are not the usual ones. [`UsualValues`](crate::Assumption::UsualValues) leaves only the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Variety {
@@ -116,11 +116,30 @@ pub trait Spec: Sized {
         let _ = (history, value);
         Ok(())
     }
+
+    /// Checks that a command shows at the replica that has just executed it. Unlike [`Self::check`], this is also asked of a
+    /// replica with gaps, whose `before` may be a value that no complete history gives.
+    ///
+    /// # Errors
+    /// The rest of a sentence that starts with "a reads 3, but after its own edit it", such as "should read 4".
+    fn check_edit(&self, command: &Self::Command, before: &Self::Value, after: &Self::Value) -> Result<(), String> {
+        let _ = (command, before, after);
+        Ok(())
+    }
 }
 
 /// Formats a value as JSON.
 pub(crate) fn shown(value: &(impl Serialize + Debug)) -> String {
     serde_json::to_string(value).unwrap_or_else(|_| format!("{value:?}"))
+}
+
+/// Checks that a value has something or lacks it, for [`Spec::check_edit`].
+fn expect_having(has: bool, should_have: bool, what: std::fmt::Arguments<'_>) -> Result<(), String> {
+    match (has, should_have) {
+        (false, true) => Err(format!("should have {what}")),
+        (true, false) => Err(format!("should not have {what}")),
+        _ => Ok(()),
+    }
 }
 
 /// Checks a value for which a specification leaves no choice.
@@ -129,34 +148,4 @@ pub(crate) fn shown(value: &(impl Serialize + Debug)) -> String {
 /// The message for [`Spec::check`] if it is another.
 pub fn expect<T: PartialEq + Serialize + Debug>(value: &T, expected: &T) -> Result<(), String> {
     if value == expected { Ok(()) } else { Err(format!("should read {}", shown(expected))) }
-}
-
-/// Any JSON commands, after which replicas need only converge.
-#[derive(Clone, Debug)]
-pub struct Converges(pub Vec<serde_json::Value>);
-
-impl Spec for Converges {
-    type Command = Json;
-    type Value = serde_json::Value;
-
-    const NAME: &'static str = "converges";
-
-    fn generate(&self, random: &mut Rng) -> Json {
-        Json(random.choice(&self.0).cloned().unwrap_or_default())
-    }
-
-    fn shrink(&self, command: &Json) -> Vec<Json> {
-        self.0.iter().take_while(|other| **other != command.0).cloned().map(Json).collect()
-    }
-}
-
-/// A command of [`Converges`].
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-#[serde(transparent)]
-pub struct Json(pub serde_json::Value);
-
-impl Debug for Json {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)
-    }
 }

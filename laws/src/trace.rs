@@ -1,6 +1,7 @@
 //! The steps that a run has taken. Commands and values are formatted only for a failure, because that costs more than most steps.
 
 use crate::diagram::Row;
+use crate::history::View;
 use crate::spec::{Spec, shown};
 
 pub(crate) struct Taken<S: Spec> {
@@ -12,6 +13,8 @@ pub(crate) struct Taken<S: Spec> {
     pub(crate) is_rejected: bool,
     /// The replica's clock, if any of the run is skewed.
     pub(crate) time: Option<u64>,
+    /// The replica's events afterwards.
+    pub(crate) view: View,
     /// What the replica read afterwards, unless the step failed before that.
     pub(crate) value: Option<S::Value>,
 }

@@ -1,15 +1,19 @@
 //! Runs a schedule, and checks after each step the replica that it has changed.
 
+mod gaps;
+mod unread;
+
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use crate::diagram::{Row, name};
 use crate::engine::{self, Action, Nesting, Step};
 use crate::history::{EDITS, Edit, History, View};
-use crate::search::Bound;
+use crate::settings::Bound;
 use crate::setup::Setup;
 use crate::spec::{Spec, shown};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 use crate::trace::{self, Taken};
+use crate::world::gaps::Contents;
 
 /// The specification costs more with each edit. So a replica with more edits than this is held to it only now and then, and
 /// at the end.
@@ -20,6 +24,19 @@ const BACKUPS: usize = 3;
 
 /// A failure, with its rows and the log of its program.
 pub(crate) type Found<C> = engine::Found<C, (Vec<Row>, String)>;
+
+/// The record of a run that has passed.
+#[derive(PartialEq)]
+pub(crate) struct Run<V> {
+    /// The numbers of commands that were executed and rejected.
+    pub(crate) edits: usize,
+    pub(crate) rejected: usize,
+    /// Whether any step has changed a value.
+    pub(crate) has_changes: bool,
+    initial: Vec<V>,
+    /// For each step, the events and the value with which it has left its replica.
+    after_steps: Vec<(View, V)>,
+}
 
 /// An edit or an undo.
 struct Event<U> {
@@ -32,6 +49,10 @@ struct Event<U> {
 
 struct Site<V> {
     view: View,
+    /// Further events that it may have, from states with gaps.
+    possible: View,
+    /// Whether its events are known, and include the past of each. Only then is it judged.
+    is_gapless: bool,
     value: V,
     undone: Undone<V>,
 }
@@ -53,7 +74,7 @@ impl<V> Default for Undone<V> {
 /// What a replica can be rolled back to.
 struct Backups<B> {
     /// Its latest states with their events, the latest last.
-    states: VecDeque<(B, View)>,
+    states: VecDeque<(B, Contents)>,
     restores: u8,
 }
 
@@ -70,7 +91,7 @@ struct World<'w, S: Spec, T: Subject<S>> {
     batches: Vec<Vec<usize>>,
     /// The numbers of events, and the states that were set aside with their sources and rows, by label.
     labels: BTreeMap<usize, usize>,
-    states: BTreeMap<usize, (T::State, View, usize, usize)>,
+    states: BTreeMap<usize, (T::State, Contents, usize, usize)>,
     /// The events that the specification cannot judge: undos, and edits of replicas that lacked part of their past.
     unspecified: View,
     /// The events that all replicas had at the last compaction. No message from before it arrives any more.
@@ -86,46 +107,23 @@ struct World<'w, S: Spec, T: Subject<S>> {
     specified: HashSet<View>,
     initial: Vec<S::Value>,
     rows: Vec<Taken<S>>,
+    /// The run that this one repeats without reads.
+    first_run: Option<&'w Run<S::Value>>,
 }
 
-/// Runs a schedule. Returns its number of edits, or the failure with its rows and the log of its program.
+/// Runs a schedule. Returns its record, or the failure with its rows and the log of its program.
 pub(crate) fn run<S: Spec, T: Subject<S>>(
     spec: &S,
     subject: &mut T,
     setup: &Setup,
     bound: Option<Bound>,
     steps: &[Step<S::Command>],
-) -> Result<usize, Box<Found<S::Command>>> {
-    let (sites, events, edits, labels, states, unspecified, stable, values, specified, rows) = Default::default();
-    let abilities = subject.abilities();
-    let mut world = World {
-        spec,
-        subject,
-        abilities,
-        setup,
-        bound,
-        sites,
-        events,
-        edits,
-        batches: vec![Vec::new(); setup.replicas],
-        labels,
-        states,
-        unspecified,
-        stable,
-        values,
-        canonical_states: Some(HashMap::new()),
-        backups: Vec::new(),
-        reported: vec![View::default(); setup.replicas],
-        specified,
-        initial: Vec::new(),
-        rows,
-    };
-    let report = |world: &mut World<'_, S, T>| (trace::rows(&world.initial, &world.rows), world.subject.log());
-    let found = match world.start() {
-        Ok(()) => engine::run(&mut world, steps, report),
-        Err(fault) => Some(Found { steps: Vec::new(), fault, report: report(&mut world) }),
-    };
-    found.map_or(Ok(world.edits.len()), |found| Err(Box::new(found)))
+) -> Result<Run<S::Value>, Box<Found<S::Command>>> {
+    let run = World::new(spec, subject, setup, bound, None).run(steps)?;
+    if setup.skips_reads {
+        World::new(spec, subject, setup, bound, Some(&run)).run(steps)?;
+    }
+    Ok(run)
 }
 
 impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
@@ -143,9 +141,12 @@ impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
 
     fn finish(&mut self) -> Result<(), Fault> {
         self.apply_all_batches()?;
+        if self.first_run.is_some() {
+            return self.finish_repetition();
+        }
         for at in 0..self.setup.replicas {
             self.subject.check_invariants(at)?;
-            if self.is_closed(self.sites[at].view) {
+            if self.sites[at].is_gapless {
                 self.specify(at)?;
             }
         }
@@ -162,34 +163,99 @@ fn elements(value: &serde_json::Value) -> u64 {
     }
 }
 
-impl<S: Spec, T: Subject<S>> World<'_, S, T> {
+impl<'w, S: Spec, T: Subject<S>> World<'w, S, T> {
+    fn new(
+        spec: &'w S,
+        subject: &'w mut T,
+        setup: &'w Setup,
+        bound: Option<Bound>,
+        first_run: Option<&'w Run<S::Value>>,
+    ) -> Self {
+        Self {
+            spec,
+            abilities: subject.abilities(),
+            subject,
+            setup,
+            // Measuring is a kind of reading.
+            bound: bound.filter(|_| first_run.is_none()),
+            sites: Vec::new(),
+            events: Vec::new(),
+            edits: Vec::new(),
+            batches: vec![Vec::new(); setup.replicas],
+            labels: BTreeMap::new(),
+            states: BTreeMap::new(),
+            unspecified: View::default(),
+            stable: View::default(),
+            values: HashMap::new(),
+            canonical_states: Some(HashMap::new()),
+            backups: Vec::new(),
+            reported: vec![View::default(); setup.replicas],
+            specified: HashSet::new(),
+            initial: Vec::new(),
+            rows: Vec::new(),
+            first_run,
+        }
+    }
+
+    fn run(mut self, steps: &[Step<S::Command>]) -> Result<Run<S::Value>, Box<Found<S::Command>>> {
+        let report = |world: &mut Self| (trace::rows(&world.initial, &world.rows), world.subject.log());
+        let found = match self.start() {
+            Ok(()) => engine::run(&mut self, steps, report),
+            Err(fault) => Some(Found { steps: Vec::new(), fault, report: report(&mut self) }),
+        };
+        if let Some(found) = found {
+            return Err(Box::new(found));
+        }
+        let mut run = Run {
+            edits: self.edits.len(),
+            rejected: 0,
+            has_changes: false,
+            initial: self.initial,
+            after_steps: Vec::new(),
+        };
+        for row in self.rows {
+            let value = row.value.expect("each step that passes ends with a value");
+            run.rejected += usize::from(row.is_rejected);
+            run.has_changes |= value != run.initial[row.at];
+            run.after_steps.push((row.view, value));
+        }
+        Ok(run)
+    }
+
     fn start(&mut self) -> Result<(), Fault> {
         self.subject.reset(self.setup.replicas)?;
         for at in 0..self.setup.replicas {
-            self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: Undone::default() });
+            let view = View::default();
+            let value = self.value_after_step(at, view)?;
+            self.initial.push(value.clone());
+            self.sites.push(Site { view, possible: view, is_gapless: true, value, undone: Undone::default() });
             self.backups.push(Backups { states: VecDeque::new(), restores: 0 });
-            self.initial.push(self.sites[at].value.clone());
             self.check(at)?;
         }
         Ok(())
     }
 
-    /// Returns whether a set of events has the past of each. With gaps, a type may hold updates back, or show a part.
-    fn is_closed(&self, view: View) -> bool {
-        self.events.iter().enumerate().all(|(number, event)| !view.has(number) || view.covers(event.past))
+    /// Adds the row of a step, and returns its index.
+    fn add_row(&mut self, at: usize, from: Option<usize>, text: String) -> usize {
+        let view = self.sites[at].view;
+        self.rows.push(Taken { at, from, text, command: None, is_rejected: false, time: None, view, value: None });
+        self.rows.len() - 1
     }
 
     /// Adds the row of a step that is about to be taken, and sets the replica's clock for it.
     fn begin(&mut self, at: usize, from: Option<usize>, text: String) -> Result<(), Fault> {
         let time = self.setup.clock(at).read(self.events.len());
-        let shown_time = (!self.setup.clocks.is_empty()).then_some(time);
-        self.rows.push(Taken { at, from, text, command: None, is_rejected: false, time: shown_time, value: None });
+        let row = self.add_row(at, from, text);
+        if !self.setup.clocks.is_empty() {
+            self.rows[row].time = Some(time);
+        }
         if self.abilities.crashes {
             let states = &mut self.backups[at].states;
             if states.len() == BACKUPS {
                 states.pop_front();
             }
-            states.push_back((self.subject.back_up(at)?, self.sites[at].view));
+            let contents = Contents { certain: self.sites[at].view, possible: self.sites[at].possible };
+            states.push_back((self.subject.back_up(at)?, contents));
         }
         if self.subject.has_clock() { self.subject.set_clock(at, time) } else { Ok(()) }
     }
@@ -201,29 +267,31 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             Action::Edit(label, command) => self.edit(at, *label, command),
             Action::Undo(label) => self.undo(at, *label),
             Action::Apply(label) => self.labels.get(label).copied().map_or(Ok(()), |number| self.deliver(at, number)),
-            Action::Merge(from) if self.is_closed(self.sites[*from].view) => {
-                self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)))?;
+            Action::Merge(from) => {
+                let Some(sent) = self.sendable(*from) else { return Ok(()) };
+                self.begin(at, Some(*from), format!("{who} <- state of {}{}", name(*from), sent.remark()))?;
                 let state = self.subject.state(*from)?;
                 self.subject.merge(at, &state)?;
-                self.settle(at, view.union(self.sites[*from].view), "merging a state that has nothing new")
+                self.settle_merge(at, sent)
             }
-            Action::Send(label) if self.is_closed(view) => {
-                self.begin(at, None, format!("{who} sends its state"))?;
-                self.states.insert(*label, (self.subject.state(at)?, view, at, self.rows.len()));
+            Action::Send(label) => {
+                let Some(sent) = self.sendable(at) else { return Ok(()) };
+                self.begin(at, None, format!("{who} sends its state{}", sent.remark()))?;
+                self.states.insert(*label, (self.subject.state(at)?, sent, at, self.rows.len()));
                 self.settle(at, view, "sending its state")
             }
             Action::Receive(label) => {
                 let Some(&(_, sent, from, row)) = self.states.get(label) else { return Ok(()) };
                 self.begin(at, Some(from), format!("{who} <- state of step {row}"))?;
                 self.subject.merge(at, &self.states[label].0)?;
-                self.settle(at, view.union(sent), "merging a state that has nothing new")
+                self.settle_merge(at, sent)
             }
             Action::Reload => {
                 self.begin(at, None, format!("{who} saves and loads"))?;
                 self.subject.reload(at)?;
                 self.settle(at, view, "saving and loading")
             }
-            Action::Compact if self.sites.iter().all(|site| site.view == view) => {
+            Action::Compact if self.all_have_only(view) => {
                 self.begin(at, None, format!("{who} compacts"))?;
                 (self.stable, self.states) = (view, BTreeMap::new());
                 self.canonical_states = None;
@@ -246,13 +314,23 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 self.subject.collect(at)?;
                 self.settle(at, view, "garbage collection")?;
                 // Before every replica has reported every edit, the type must keep metadata.
-                let is_stable =
-                    self.sites.iter().all(|site| site.view == view) && self.reported.iter().all(|it| *it == view);
+                let is_stable = self.all_have_only(view) && self.reported.iter().all(|it| *it == view);
                 if is_stable && !self.abilities.compacts { self.measure(at) } else { Ok(()) }
             }
             Action::Crash(lost) if self.backups[at].restores < u8::MAX => self.crash(at, *lost),
-            Action::Merge(_) | Action::Send(_) | Action::Compact | Action::Crash(_) => Ok(()),
+            Action::Compact | Action::Crash(_) => Ok(()),
         }
+    }
+
+    fn all_have_only(&self, view: View) -> bool {
+        self.sites.iter().all(|site| site.view == view && view.covers(site.possible))
+    }
+
+    fn settle_merge(&mut self, at: usize, sent: Contents) -> Result<(), Fault> {
+        let site = &mut self.sites[at];
+        site.possible = site.possible.union(sent.possible);
+        let view = site.view.union(sent.certain);
+        self.settle(at, view, "merging a state that has nothing new")
     }
 
     fn report(&mut self, at: usize) -> Result<(), Fault> {
@@ -265,9 +343,11 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         self.begin(at, None, format!("{} crashes, and loses {lost} of its steps", name(at)))?;
         let backups = &mut self.backups[at];
         backups.restores += 1;
-        let (backup, view) = std::mem::take(&mut backups.states).into_iter().nth_back(lost).expect("it was just made");
+        let (backup, contents) =
+            std::mem::take(&mut backups.states).into_iter().nth_back(lost).expect("it was just made");
         self.subject.restore(at, backups.restores, &backup)?;
-        self.settle(at, view, "a crash that loses no edit")
+        self.sites[at].possible = contents.possible;
+        self.settle(at, contents.certain, "a crash that loses no edit")
     }
 
     fn edit(&mut self, at: usize, label: usize, command: &S::Command) -> Result<(), Fault> {
@@ -280,12 +360,18 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             self.rows[row].is_rejected = true;
             return self.settle(at, past, "a rejected command");
         };
-        if !self.is_closed(past) {
+        if !self.sites[at].is_gapless {
             self.unspecified = self.unspecified.with(number);
         }
-        self.edits.push(Edit { command, replica: at, before: before.clone(), number, past });
+        self.edits.push(Edit { command: command.clone(), replica: at, before: before.clone(), number, past });
         let Undone { mut values, before_undo } = std::mem::take(&mut self.sites[at].undone);
         self.record(at, label, update)?;
+        // This also holds where the specification is otherwise silent: in a gap, and after an edit in one or an undo.
+        if self.setup.checks_gaps
+            && let Err(why) = self.spec.check_edit(&command, &before, &self.sites[at].value)
+        {
+            return Err(self.wrong(at, &format!("after its own edit it {why}")));
+        }
         // Types differ in whether they undo an edit without effect, and in what an edit after an undo leaves to undo.
         if before != self.sites[at].value {
             if before_undo.is_some() {
@@ -326,10 +412,11 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     }
 
     fn record(&mut self, at: usize, label: usize, update: T::Update) -> Result<(), Fault> {
-        let (number, past) = (self.events.len(), self.sites[at].view);
+        let (number, view) = (self.events.len(), self.sites[at].view);
+        let past = view.union(self.sites[at].possible);
         self.labels.insert(label, number);
         self.events.push(Event { update, replica: at, past, row: self.rows.len() });
-        self.settle(at, past.with(number), "")
+        self.settle(at, view.with(number), "")
     }
 
     /// Returns the events that a replica has once it has applied its batch.
@@ -382,16 +469,23 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
 
     /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.
     fn settle(&mut self, at: usize, view: View, doing: &str) -> Result<(), Fault> {
-        let value = self.subject.read(at)?;
-        self.rows.last_mut().into_iter().for_each(|row| row.value = Some(value.clone()));
-        let before = std::mem::replace(&mut self.sites[at], Site { view, value, undone: Undone::default() });
+        let value = self.value_after_step(at, view)?;
+        let row = self.rows.last_mut().expect("a step begins with its row");
+        row.view = view;
+        row.value = Some(value.clone());
+        let site = Site { view, value, undone: Undone::default(), ..self.sites[at] };
+        let before = std::mem::replace(&mut self.sites[at], site);
+        self.sites[at].is_gapless = self.has_no_gap(at);
+        if self.first_run.is_some() {
+            return Ok(());
+        }
         if view.len() <= ALWAYS_CHECKED_EDITS {
             self.subject.check_invariants(at)?;
         }
-        if !self.is_closed(view) {
+        if !self.sites[at].is_gapless {
             return Ok(());
         }
-        if before.view == view && before.value != self.sites[at].value {
+        if before.is_gapless && before.view == view && before.value != self.sites[at].value {
             let (from, to) = (shown(&before.value), shown(&self.sites[at].value));
             return Err(Fault::Violation(format!("{doing} changes the value of {} from {from} to {to}", name(at))));
         }

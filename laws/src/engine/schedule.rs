@@ -149,6 +149,11 @@ impl<'d, C: Clone> Drawing<'d, C> {
         }
     }
 
+    /// Returns the number of steps so far.
+    pub(crate) fn len(&self) -> usize {
+        self.steps.len()
+    }
+
     fn merges(&self) -> bool {
         self.abilities.merges && (self.mix > 0 || self.abilities.delivery.is_none())
     }

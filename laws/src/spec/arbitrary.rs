@@ -22,7 +22,7 @@ const SIMPLER: usize = 64;
 /// To check values too, implement [`Spec`] and pass `generate` and `shrink` on to this type.
 ///
 /// ```
-/// use laws::{Check, Delivery, Replica, spec::FromArbitrary};
+/// use laws::{Delivery, Replica, spec::FromArbitrary};
 ///
 /// struct HighestBid(u16);
 ///
@@ -37,7 +37,7 @@ const SIMPLER: usize = 64;
 ///     fn read(&self) -> u16 { self.0 }
 /// }
 ///
-/// Check::<HighestBid>::new().updates(Delivery::AnyOrder, |it, bid| it.0 = it.0.max(*bid)).run();
+/// laws::check::<HighestBid>().updates(Delivery::AnyOrder, |it, bid| it.0 = it.0.max(*bid)).run();
 /// ```
 pub struct FromArbitrary<C, V>(PhantomData<fn(C) -> V>);
 

@@ -10,7 +10,7 @@ use crate::spec::{Spec, Variety, expect};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CounterCommand {
-    /// The amount, never 0. It is mostly from -3 to 3, and at most 65,536 either way, or 2³² with wide values.
+    /// The amount, never 0. It is mostly from -3 to 3, and at most 65,536 either way, or 2³² in runs with wide values.
     pub add: i64,
 }
 
@@ -24,6 +24,14 @@ pub struct GrowOnlyCounter;
 
 /// The amounts at which 8 or 16 bits overflow, and those that reach such totals in a few steps.
 const EDGES: [i64; 7] = [100, 127, 128, 255, 256, 32_768, 65_536];
+
+fn check_addition(amount: i64, before: i64, after: i64) -> Result<(), String> {
+    let sum = before.saturating_add(amount);
+    // In a gap, a counter that is never negative may have a decrement without the increment that has allowed it. It reads 0 then.
+    let was_cut_off = before == 0 && (0..sum).contains(&after);
+    let is_cut_off = after == 0 && sum < 0;
+    if was_cut_off || is_cut_off { Ok(()) } else { expect(&after, &sum) }
+}
 
 macro_rules! counter {
     ($spec:ident, $name:literal, $amounts:expr) => {
@@ -62,6 +70,10 @@ macro_rules! counter {
 
             fn check(&self, history: &History<'_, Self>, value: &i64) -> Result<(), String> {
                 expect(value, &history.iter().map(|edit| edit.command.add).sum())
+            }
+
+            fn check_edit(&self, command: &CounterCommand, before: &i64, after: &i64) -> Result<(), String> {
+                check_addition(command.add, *before, *after)
             }
         }
     };

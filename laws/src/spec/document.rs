@@ -192,4 +192,23 @@ impl Spec for Document {
         check_array(history, value)?;
         check_record(history, value)
     }
+
+    fn check_edit(
+        &self,
+        command: &DocumentCommand,
+        before: &DocumentValue,
+        after: &DocumentValue,
+    ) -> Result<(), String> {
+        let is_shown = match command {
+            Initialize => *after != DocumentValue::default(),
+            Write(key, number) | Rewrite(key, number) => after.members.get(key).is_some_and(|all| *all == [*number]),
+            Add(amount) => after.sixtieths == before.sixtieths + amount,
+            SetArray(array) => after.arrays.first() == Some(array),
+            Push(number) => after.arrays.first().is_some_and(|array| array.contains(number)),
+            SetText(text) => after.texts.first() == Some(text),
+            CreateRecord | EditRecord => after.record.contains("edited"),
+            RemoveRecord => after.record.is_empty(),
+        };
+        if is_shown { Ok(()) } else { Err("should show it".to_owned()) }
+    }
 }

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
-use crate::spec::{Focus, Spec, Variety, shown};
+use crate::spec::{Focus, Spec, Variety, expect, shown};
 
 /// A drawn index from here on stands for the end of the list.
 const END: usize = 1_000;
@@ -170,6 +170,15 @@ macro_rules! list {
 
             fn check(&self, history: &History<'_, Self>, value: &Vec<char>) -> Result<(), String> {
                 $check(history, value)
+            }
+
+            fn check_edit(&self, command: &ListCommand, before: &Vec<char>, after: &Vec<char>) -> Result<(), String> {
+                let mut expected = before.clone();
+                match *command {
+                    ListCommand::Insert(index, element) => expected.insert(index, element),
+                    ListCommand::Remove(index) => drop(expected.remove(index)),
+                }
+                expect(after, &expected)
             }
         }
     };

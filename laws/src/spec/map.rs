@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::History;
 use crate::spec::register::{drawn, drawn_edge, expect_one_of, fitted};
-use crate::spec::{Spec, Variety, expect};
+use crate::spec::{Spec, Variety, expect, expect_having};
 
 const KEYS: [&str; 2] = ["x", "y"];
 
@@ -102,7 +102,7 @@ fn check_all(history: &History<'_, MultiValueMap>, map: &BTreeMap<String, BTreeS
 }
 
 macro_rules! map {
-    ($spec:ident, $name:literal, $value:ty, $check:expr) => {
+    ($spec:ident, $name:literal, $value:ty, $only:expr, $check:expr) => {
         impl Spec for $spec {
             type Command = MapCommand;
             type Value = BTreeMap<String, $value>;
@@ -149,13 +149,23 @@ macro_rules! map {
             fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {
                 $check(history, value)
             }
+
+            fn check_edit(&self, command: &MapCommand, _: &Self::Value, after: &Self::Value) -> Result<(), String> {
+                match command {
+                    MapCommand::Set(key, value) => {
+                        let has = after.get(key) == Some(&$only(*value));
+                        expect_having(has, true, format_args!("just {value} under {key:?}"))
+                    }
+                    MapCommand::Remove(key) => expect_having(after.contains_key(key), false, format_args!("{key:?}")),
+                }
+            }
         }
     };
 }
 
-map!(LwwMap, "lww-map", u32, check_each::<Self, false>);
-map!(AddWinsMap, "add-wins-map", u32, check_each::<Self, true>);
-map!(MultiValueMap, "multi-value-map", BTreeSet<u32>, check_all);
+map!(LwwMap, "lww-map", u32, u32::from, check_each::<Self, false>);
+map!(AddWinsMap, "add-wins-map", u32, u32::from, check_each::<Self, true>);
+map!(MultiValueMap, "multi-value-map", BTreeSet<u32>, |value| BTreeSet::from([value]), check_all);
 
 /// A command of a map of sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,5 +223,15 @@ impl Spec for MapOfSets {
             }
         }
         expect(value, &expected)
+    }
+
+    fn check_edit(&self, command: &MapOfSetsCommand, _: &Self::Value, after: &Self::Value) -> Result<(), String> {
+        match command {
+            MapOfSetsCommand::Add(key, element) => {
+                let has = after.get(key).is_some_and(|set| set.contains(element));
+                expect_having(has, true, format_args!("{element} under {key:?}"))
+            }
+            MapOfSetsCommand::Remove(key) => expect_having(after.contains_key(key), false, format_args!("{key:?}")),
+        }
     }
 }

@@ -65,6 +65,10 @@ macro_rules! register {
             fn check(&self, history: &History<'_, Self>, value: &$value) -> Result<(), String> {
                 $check(value, latest(history))
             }
+
+            fn check_edit(&self, command: &RegisterCommand, _: &$value, after: &$value) -> Result<(), String> {
+                $check(after, BTreeSet::from([command.write]))
+            }
         }
     };
 }

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
-use crate::spec::{Spec, Variety, expect};
+use crate::spec::{Spec, Variety, expect, expect_having};
 
 /// The number of the usual elements.
 const ELEMENTS: u32 = 3;
@@ -114,6 +114,11 @@ macro_rules! set {
 
             fn check(&self, history: &History<'_, Self>, value: &BTreeSet<u32>) -> Result<(), String> {
                 expect(value, &$expected(history, value))
+            }
+
+            fn check_edit(&self, command: &SetCommand, _: &Self::Value, after: &Self::Value) -> Result<(), String> {
+                let (SetCommand::Add(element) | SetCommand::Remove(element)) = command;
+                expect_having(after.contains(element), matches!(command, SetCommand::Add(_)), format_args!("{element}"))
             }
         }
     };

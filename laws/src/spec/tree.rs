@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Edit, History};
 use crate::spec::register::expect_one_of;
-use crate::spec::{Focus, Spec, Variety, expect, shown};
+use crate::spec::{Focus, Spec, Variety, expect, expect_having, shown};
 
 /// The drawn node that stands for the last one, which is a leaf.
 const LAST: u32 = u32::MAX;
@@ -329,5 +329,20 @@ impl Spec for Tree {
         check_missing(history, &placements, value)?;
         check_nodes(history, &placements, value)?;
         check_order(history, &placements, value)
+    }
+
+    fn check_edit(&self, command: &TreeCommand, _: &Vec<TreeNode>, after: &Vec<TreeNode>) -> Result<(), String> {
+        let node = |name| after.iter().find(|node| node.name == name);
+        match *command {
+            TreeCommand::Insert(name, parent, _) | TreeCommand::Move(name, parent, _) => {
+                let has = node(name).is_some_and(|node| node.parent == parent);
+                expect_having(has, true, format_args!("node {name} with the parent {}", shown(&parent)))
+            }
+            TreeCommand::Remove(name) => expect_having(node(name).is_some(), false, format_args!("node {name}")),
+            TreeCommand::Write(name, value) => {
+                let has = node(name).is_some_and(|node| node.value == Some(value));
+                expect_having(has, true, format_args!("node {name} with the value {value}"))
+            }
+        }
     }
 }

@@ -1,7 +1,5 @@
 //! [`Program`], which tests a type in any language through JSON lines. PROTOCOL.md specifies them.
 
-mod child;
-
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -11,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::cli::child::{Child, excerpt};
 use crate::diagram::name;
-use crate::program::child::{Child, excerpt};
-use crate::search::{Error, Search, Settings, options_off};
-use crate::spec::{Converges, Spec};
+use crate::search::Error;
+use crate::settings::{Assumption, Settings};
+use crate::spec::Spec;
 use crate::subject::{Abilities, Delivery, Fault, Subject};
 
 /// The operations that a program may list, besides `new`, `edit` and `read`.
@@ -29,9 +28,21 @@ const SET_CLOCK: &str = "set_wall_clock";
 struct Hello {
     ops: Vec<String>,
     delivery: Option<Delivery>,
+    replicas: Option<usize>,
+    assumes: Option<Vec<Assumption>>,
 }
 
 impl Hello {
+    fn settings(&self) -> Settings {
+        // A program for release 0.6.0 lists no assumptions, and was promised them all.
+        let mut settings = if self.assumes.is_some() { Settings::STRONGEST } else { Settings::NARROWEST };
+        for assumption in self.assumes.iter().flatten() {
+            settings.assume(*assumption);
+        }
+        settings.replicas = self.replicas.unwrap_or(settings.replicas);
+        settings
+    }
+
     fn abilities(&self) -> Result<Abilities, String> {
         let has = |op: &str| self.ops.iter().any(|it| it == op);
         if let Some(other) = self
@@ -47,10 +58,7 @@ impl Hello {
         {
             return Err(format!("the program must have both `{one}` and `{other}`, or neither"));
         }
-        if has("apply") && self.delivery.is_none() {
-            return Err("a program with `apply` must name its delivery: causal, exactly-once or any-order".to_owned());
-        }
-        let delivery = self.delivery.filter(|_| has("apply"));
+        let delivery = if has("apply") { self.delivery.or(Some(Delivery::AnyOrder)) } else { None };
         Ok(Abilities {
             delivery,
             merges: has("merge"),
@@ -69,14 +77,15 @@ type Answer = std::collections::BTreeMap<String, Box<RawValue>>;
 
 /// A program that holds the replicas of a type. It is started again after it has failed, and ended on drop.
 #[derive(Debug)]
-pub struct Program {
+pub(super) struct Program {
     command: Vec<OsString>,
     timeout: Duration,
     child: Child,
     abilities: Abilities,
     has_clock: bool,
     joins: bool,
-    rejected: u64,
+    /// The strongest settings that it allows.
+    pub(super) settings: Settings,
     /// The last report of each replica.
     reports: Vec<Box<RawValue>>,
 }
@@ -87,7 +96,7 @@ impl Program {
     ///
     /// # Errors
     /// [`Error::Unusable`] if it cannot be started, or does not answer as the protocol says.
-    pub fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
+    pub(super) fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
         let child = Child::start(&command).map_err(Error::Unusable)?;
         let mut program = Self {
             command,
@@ -96,70 +105,22 @@ impl Program {
             abilities: Abilities::default(),
             has_clock: false,
             joins: false,
-            rejected: 0,
+            settings: Settings::STRONGEST,
             reports: Vec::new(),
         };
-        let hello = program.greet().map_err(|fault| fault.message().to_owned());
-        program.has_clock = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == SET_CLOCK));
-        program.joins = hello.as_ref().is_ok_and(|hello| hello.ops.iter().any(|op| op == JOIN));
-        match hello.and_then(|hello| hello.abilities()) {
-            Ok(abilities) => program.abilities = abilities,
-            Err(why) => return Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
+        match program.learn_abilities() {
+            Ok(()) => Ok(program),
+            Err(why) => Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
         }
-        Ok(program)
     }
 
-    /// Describes the steps that the program is tested with, such as `updates (causal), states`.
-    #[must_use]
-    pub fn capabilities(&self) -> String {
-        let Abilities { delivery, merges, saves, compacts, undoes, collects, .. } = self.abilities;
-        let updates = delivery.map(|delivery| match delivery {
-            Delivery::Causal => "updates in causal order",
-            Delivery::ExactlyOnce => "updates exactly once",
-            Delivery::AnyOrder => "updates in any order",
-        });
-        let others = [
-            (self.joins, "joined updates"),
-            (merges, "states"),
-            (saves, "saving"),
-            (compacts, "compaction"),
-            (collects, "garbage collection"),
-            (undoes, "undo"),
-            (self.has_clock, "skewed clocks"),
-        ];
-        updates
-            .into_iter()
-            .chain(others.into_iter().filter_map(|(has, name)| has.then_some(name)))
-            .collect::<Vec<_>>()
-            .join(", ")
-    }
-
-    /// Returns the flags of `dotted-laws` that these settings leave off, and the operations that the program lacks.
-    #[must_use]
-    pub fn options_off(&self, settings: Settings) -> Vec<&'static str> {
-        options_off::<Converges>(self, settings).iter().filter_map(|option| option.for_program).collect()
-    }
-
-    /// Returns the number of commands that the program has rejected.
-    #[must_use]
-    pub fn rejected(&self) -> u64 {
-        self.rejected
-    }
-
-    /// Searches for a failure. `progress` is told the number of schedules that have passed.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub fn check<S: Spec>(&mut self, spec: &S, settings: Settings, mut progress: impl FnMut(u64)) -> Result<(), Error> {
-        Search { spec, subject: self, settings }.check(&mut progress)
-    }
-
-    /// Runs the schedule of a [saved](crate::Failure::saved) failure.
-    ///
-    /// # Errors
-    /// [`Error`].
-    pub fn replay<S: Spec>(&mut self, spec: &S, settings: Settings, saved: &str) -> Result<(), Error> {
-        Search { spec, subject: self, settings }.replay(saved)
+    fn learn_abilities(&mut self) -> Result<(), String> {
+        let hello = self.greet().map_err(|fault| fault.message().to_owned())?;
+        self.abilities = hello.abilities()?;
+        self.has_clock = hello.ops.iter().any(|op| op == SET_CLOCK);
+        self.joins = hello.ops.iter().any(|op| op == JOIN);
+        self.settings = hello.settings();
+        Ok(())
     }
 
     fn greet(&mut self) -> Result<Hello, Fault> {
@@ -256,7 +217,7 @@ impl<S: Spec> Subject<S> for Program {
     }
 
     fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault> {
-        self.ask("edit", at, &[command]).inspect(|update| self.rejected += u64::from(update.is_none()))
+        self.ask("edit", at, &[command])
     }
 
     fn read(&mut self, at: usize) -> Result<S::Value, Fault> {
