@@ -1,7 +1,7 @@
 //! Property tests for types that are built on dot stores, with the harness of the crate [`laws`].
 //!
-//! Implement [`Tested`] for your type, and run its [`laws`](Tested::laws). A failure is shrunk, and printed as a diagram with
-//! the call that replays it. That crate's README has the specifications, the options, and the shapes of runs.
+//! Implement [`Tested`] for your type, and pass it to [`laws::check`](::laws::check()). A failure is shrunk, and printed as a diagram with
+//! the call that replays it. That crate's README has the specifications, the assumptions, and the shapes of runs.
 //!
 //! ```
 //! use crdt::laws::Tested;
@@ -26,10 +26,10 @@
 //!     }
 //! }
 //!
-//! Poll::laws().runs(50).run();
+//! laws::check::<Poll>().runs(50).run();
 //!
 //! // Two devices can count one voter twice, so this does not hold.
-//! let once = Poll::laws().invariant(|poll| match poll.read() {
+//! let once = laws::check::<Poll>().invariant(|poll| match poll.read() {
 //!     (voters, votes) if votes > voters as i64 => Err(format!("{voters} voters have {votes} votes")),
 //!     _ => Ok(()),
 //! });
@@ -38,7 +38,7 @@
 //!
 //! # Commands and values without serde
 //!
-//! [`check`] runs the same schedules and the same shrinking on a [`Specified`] type or any [`Subject`], whose actor is a [`Site`].
+//! [`check`] runs fewer schedules, with the same shrinking, on a [`Specified`] type or any [`Subject`], whose actor is a [`Site`].
 //! Its runs have three replicas and a few dozen edits at most. It checks that:
 //!
 //! 1. merging is commutative, associative and idempotent *on the states reached*, and an edit's delta has exactly the
@@ -106,6 +106,8 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 use std::rc::Rc;
 
+#[doc(hidden)]
+pub use ::laws::Testable;
 use causal::Hlc;
 pub use quickcheck::{Arbitrary, Gen};
 

@@ -117,6 +117,13 @@ pub mod hub;
 mod kernel;
 #[cfg(feature = "laws")]
 pub mod laws;
+/// Writes nothing, because only the feature `laws` has the trait that a derived struct would get.
+#[cfg(not(feature = "laws"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __testable {
+    ($($ignored:tt)*) => {};
+}
 // An optimized build instantiates its own copies.
 #[cfg(all(debug_assertions, feature = "derive", any(unix, windows), not(test)))]
 #[doc(hidden)]

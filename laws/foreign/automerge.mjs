@@ -18,6 +18,7 @@ class Replica {
   edit({ add, set, insert, remove }) {
     // Automerge does not write the value that a key shows again.
     if (set && this.doc.map[set[0]] === set[1] && !isNaive) return REJECTED;
+    const before = this.doc;
     this.doc = A.change(this.doc, { time: 0 }, (doc) => {
       if (add) doc.counter.increment(add);
       else if (set) doc.map[set[0]] = set[1];
@@ -27,7 +28,7 @@ class Replica {
       else if (kind === "list") doc.list.splice(remove, 1);
       else delete doc.map[remove];
     });
-    return A.getLastLocalChange(this.doc);
+    return this.doc === before ? null : A.getLastLocalChange(this.doc);
   }
 
   read() {
@@ -37,7 +38,7 @@ class Replica {
   }
 
   apply(change) {
-    [this.doc] = A.applyChanges(this.doc, [change]);
+    if (change) [this.doc] = A.applyChanges(this.doc, [change]);
   }
 
   state() {

@@ -2,7 +2,7 @@
 
 use crate::settings::Settings;
 use crate::spec::Spec;
-use crate::subject::{Delivery, Subject};
+use crate::subject::{Abilities, Delivery, Subject};
 
 /// Something that a type may be able to do.
 pub(crate) struct Capability {
@@ -38,7 +38,7 @@ impl Pass {
         let lacking: Vec<&str> = lacking.iter().filter_map(name_of).collect();
 
         let mut lines = vec![format!("passed: {}, {} schedules with {}", S::NAME, settings.runs, checked.join(", "))];
-        lines.push(format!("Assumed: {}.", assumptions(subject.abilities().delivery, settings).join("; ")));
+        lines.push(format!("Assumed: {}.", assumptions(subject.abilities(), settings).join("; ")));
         if !lacking.is_empty() {
             lines.push(format!("Not checked: {}.", lacking.join(", ")));
         }
@@ -52,13 +52,13 @@ impl Pass {
     }
 }
 
-fn assumptions(delivery: Option<Delivery>, settings: Settings) -> Vec<String> {
-    let may_have_gaps = matches!(delivery, Some(Delivery::ExactlyOnce | Delivery::AnyOrder));
+fn assumptions(abilities: Abilities, settings: Settings) -> Vec<String> {
+    let delivery = abilities.delivery;
     let optional = [
         (delivery == Some(Delivery::Causal), "each update arrives once, in causal order"),
         (delivery == Some(Delivery::ExactlyOnce), "each update arrives exactly once"),
         (!settings.has_wide_values, "the usual values"),
-        (!settings.checks_gaps && may_have_gaps, "a replica with gaps is idle"),
+        (!settings.checks_gaps && abilities.may_have_gaps(), "a replica with gaps is idle"),
         (!settings.skips_reads, "a read after each step"),
     ];
     let mut assumed = vec![format!("at most {} replicas", settings.replicas)];

@@ -44,15 +44,20 @@ enum Shape {
     Undos,
     /// Garbage collections after some edits have reached everyone, while others are on their way.
     Collections,
+    /// Edits and states of replicas that have only the later of some updates.
+    Gaps,
 }
 
 impl Shape {
-    fn of(seed: u64, has_bound: bool, abilities: Abilities) -> Self {
+    fn of(seed: u64, settings: Settings, abilities: Abilities) -> Self {
+        let has_bound = settings.bound.is_some();
+        let has_gaps = settings.checks_gaps && abilities.may_have_gaps();
         match seed {
             _ if seed % 125 == 87 => Self::Marathon,
             _ if seed % 125 == 62 => Self::Bursts(120),
             _ if seed % 25 == 12 => Self::Bursts(40),
             _ if has_bound && seed % GROWTH_EVERY == GROWTH_EVERY - 1 => Self::Mixed(GROWTH_STEPS),
+            _ if has_gaps && seed >= 24 && matches!(seed % 24, 2 | 8) => Self::Gaps,
             // The shortest mixed runs come first, for simple bugs. More of them would find little.
             _ if seed >= 24 && seed % 24 < 12 => Self::Swarm,
             _ if seed >= FIRST_STREAKS && seed % 24 < 15 => Self::Streaks,
@@ -118,14 +123,14 @@ pub(crate) struct Planner<'p, C> {
 
 impl<C: Clone + Debug> Planner<'_, C> {
     pub(crate) fn draw(&self, seed: u64) -> Plan<C> {
-        let shape = Shape::of(seed, self.settings.bound.is_some(), self.abilities);
+        let shape = Shape::of(seed, self.settings, self.abilities);
         let shape = if self.has_long_runs { shape } else { shape.shortened() };
         let has_edges = seed % 10 == 7;
         // The steps have a generator of their own, so that a seed gives the same ones with and without clocks.
         let mut random = Rng::with_seed(!seed);
         let (mut setup, mut variety) = (Setup::default(), None);
         match shape {
-            Shape::Swarm | Shape::Streaks | Shape::Undos | Shape::Collections => {
+            Shape::Swarm | Shape::Streaks | Shape::Undos | Shape::Collections | Shape::Gaps => {
                 variety = self.varieties[random.usize(..self.varieties.len())];
                 setup.replicas = self.replicas(&mut random);
             }
@@ -179,6 +184,11 @@ impl<C: Clone + Debug> Planner<'_, C> {
                 drawing.common_start(random.usize(1..4));
                 drawing.collections(random.usize(2..7));
             }
+            Shape::Gaps => {
+                drawing.cast(setup.replicas);
+                drawing.common_start(random.usize(..4));
+                drawing.gaps(random.usize(1..4));
+            }
             Shape::Swarm => {
                 drawing.cast(setup.replicas);
                 let common = if variety == Some(Variety::Many) { 40 } else { [0, 0, 4][random.usize(..3)] };
@@ -199,7 +209,7 @@ impl<C: Clone + Debug> Planner<'_, C> {
         let bound = self.settings.bound.filter(|_| matches!(shape, Shape::Mixed(_)) && !has_edges);
         // A state with gaps suspends the checks of its receiver, so some runs have none.
         let may_send_gaps = self.abilities.merges && self.abilities.delivery == Some(Delivery::AnyOrder);
-        setup.checks_gaps = self.settings.checks_gaps && (!may_send_gaps || random.u8(..4) > 0);
+        setup.checks_gaps = self.settings.checks_gaps && (shape == Shape::Gaps || !may_send_gaps || random.u8(..4) > 0);
         let before_sync = drawing.len();
         let steps = drawing.finish();
         // The last sync often repairs what a missing read has caused, so most repetitions end earlier.

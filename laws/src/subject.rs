@@ -31,6 +31,13 @@ pub struct Abilities {
     pub collects: bool,
 }
 
+impl Abilities {
+    /// Returns whether an update may overtake one that its author had seen.
+    pub(crate) fn may_have_gaps(self) -> bool {
+        matches!(self.delivery, Some(Delivery::ExactlyOnce | Delivery::AnyOrder))
+    }
+}
+
 /// The reason that a run has ended.
 #[derive(Clone, Debug)]
 pub enum Fault {

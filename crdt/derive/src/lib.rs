@@ -213,6 +213,8 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             }
         }
 
+        ::crdt::__testable!([#parameters] [#name #arguments] [#bounds]);
+
         #[doc = #doc]
         #[allow(dead_code, private_interfaces, unreachable_pub, reason = "an app need not edit or export every field")]
         #visibility trait #accessors #parameters where #bounds {

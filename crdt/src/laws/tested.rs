@@ -8,6 +8,12 @@ use crate::durable::minter;
 use crate::{Delta, Edit, Error, Replica, State, StoreBytes};
 
 /// The commands and the value of a type under test, such as a struct with `#[derive(Crdt)]`. The [module](super) has an example.
+///
+/// [`laws::check`](::laws::check()) then takes the struct, and needs no capability. Deltas are encoded, joined, reordered and
+/// repeated, and states are merged. Replicas restart, crash and have wrong clocks. After each step a state must be the join of
+/// its parts, and equal states must have equal bytes.
+///
+/// Unoptimized, a large struct takes minutes for the default number of [runs](Check::runs). Set `opt-level = 1` under `[profile.test]`.
 pub trait Tested: StoreBytes<Actor = ActorId> + 'static {
     /// The specification: one of [`laws::spec`](::laws::spec), or your own. With `FromArbitrary`, replicas need only converge.
     type Spec: Spec + Default;
@@ -21,26 +27,32 @@ pub trait Tested: StoreBytes<Actor = ActorId> + 'static {
     /// Returns the current value.
     fn read(&self) -> <Self::Spec as Spec>::Value;
 
-    /// Returns the test of this type, to be ended with [`run`](Check::run). More options can be added before that.
-    ///
-    /// Deltas are encoded, joined, reordered and repeated, and states are merged. Replicas restart, crash and have wrong clocks.
-    /// After each step a state must be the join of its parts, and equal states must have equal bytes.
-    ///
-    /// Unoptimized, a large struct takes minutes for the default number of [runs](Check::runs). Set `opt-level = 1` under `[profile.test]`.
+    /// Returns the narrower check of release 0.6.0, which starts from [`Check::new`].
     fn laws() -> Check<TestedReplica<Self>> {
-        Check::new()
-            .updates(Delivery::AnyOrder, TestedReplica::apply)
-            .joined_updates(join::<Self>)
-            .sent_states(TestedReplica::bytes, TestedReplica::merge)
-            .saving(TestedReplica::save, |_, saved| TestedReplica::load(saved.actor, &saved))
-            .crashes(TestedReplica::save, |id, incarnation, saved| TestedReplica::load(actor(id, incarnation), saved))
-            .skewed_clocks(|replica, wall_ms| replica.wall_ms = wall_ms)
-            .invariant(|replica| check_state_briefly(&replica.state))
-            .equal_states(TestedReplica::bytes)
+        ::laws::Replica::with_capabilities(Check::new())
     }
 }
 
+/// Lets `laws::check` take a derived struct, if it is [`Tested`]. The orphan rule forbids one implementation for them all.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __testable {
+    ([$($parameters:tt)*] [$type:ty] [$($bounds:tt)*]) => {
+        // The unused lifetime defers the bound. Otherwise a struct that is not `Tested` would not compile.
+        #[automatically_derived]
+        impl $($parameters)* $crate::laws::Testable for $type
+        where
+            $($bounds)*
+            for<'deferred> $type: $crate::laws::Tested,
+        {
+            type Replica = $crate::laws::TestedReplica<Self>;
+        }
+    };
+}
+
 /// A replica of a [`Tested`] type. It dereferences to the type, for an [invariant](Check::invariant).
+///
+/// A type without `#[derive(Crdt)]` is checked as `laws::check::<TestedReplica<MyType>>()`.
 pub struct TestedReplica<S: Tested> {
     state: State<S>,
     actor: ActorId,
@@ -120,6 +132,18 @@ impl<S: Tested> ::laws::Replica for TestedReplica<S> {
 
     fn read(&self) -> ::laws::Value<Self> {
         <S as Tested>::read(&self.state)
+    }
+
+    fn with_capabilities(check: Check<Self>) -> Check<Self> {
+        check
+            .updates(Delivery::AnyOrder, Self::apply)
+            .joined_updates(join::<S>)
+            .sent_states(Self::bytes, Self::merge)
+            .saving(Self::save, |_, saved| Self::load(saved.actor, &saved))
+            .crashes(Self::save, |id, incarnation, saved| Self::load(actor(id, incarnation), saved))
+            .skewed_clocks(|replica, wall_ms| replica.wall_ms = wall_ms)
+            .invariant(|replica| check_state_briefly(&replica.state))
+            .equal_states(Self::bytes)
     }
 }
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ::laws::Replica;
 use ::laws::spec::{Document, DocumentCommand, DocumentValue};
-use ::laws::{Check, Replica};
 use causal::{ActorId, Minter};
 use crdt::{Durable, Json, Memory, Options, State};
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ impl Replica for Own {
 #[test]
 fn json_meets_the_specification_of_documents() {
     let merge = |own: &mut Own, saved: &Vec<u8>| own.replica.merge(&State::load(saved).unwrap()).unwrap();
-    Check::<Own>::new().sent_states(|own| own.replica.state().save(), merge).runs(seeds::count(1_000)).run();
+    ::laws::check::<Own>().sent_states(|own| own.replica.state().save(), merge).runs(seeds::count(1_000)).run();
 }
 
 fn replica(actor: u64) -> crdt::Replica<Json> {

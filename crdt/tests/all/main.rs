@@ -5,6 +5,7 @@ mod bytes;
 mod collections;
 mod compositions;
 mod documents;
+mod every_type;
 mod examples;
 mod harness;
 mod hub;

@@ -1,9 +1,9 @@
 //! This crate's types against the named specifications of the crate `laws`, which were written apart from its own.
 
 use ::laws::spec::{self, ListCommand, MapCommand, MapOfSetsCommand, SetCommand};
-use ::laws::{Check, Command, Delivery, Replica, Value};
+use ::laws::{Command, Delivery, Replica, Value};
 use crdt::laws::Site;
-use crdt::{AwMap, AwSet, Counter, Delta, LwwRegister, MvRegister, RwSet, State, Text};
+use crdt::{AwMap, AwSet, Counter, Delta, List, LwwRegister, Map, MvRegister, RwSet, State, Text};
 
 use crate::minter;
 
@@ -33,7 +33,7 @@ macro_rules! passes {
             }
 
             let merge = |own: &mut Own, saved: &Vec<u8>| own.0.merge(&State::load(saved).unwrap()).unwrap();
-            let check = Check::<Own>::new().sent_states(|own| own.0.state().save(), merge);
+            let check = ::laws::check::<Own>().sent_states(|own| own.0.state().save(), merge);
             check.updates(Delivery::AnyOrder, |own, delta| own.0.apply(delta).unwrap()).runs(seeds::count(1_000)).run();
         }
     };
@@ -99,4 +99,22 @@ passes!(
         _ => unreachable!(),
     },
     it.to_string().chars().collect()
+);
+passes!(
+    map_of_registers,
+    Map<String, MvRegister<Site, u32>>,
+    MultiValueMap,
+    |it, command| edit_map!(it, command),
+    it.iter().map(|(key, register)| (key.clone(), register.values().copied().collect())).collect()
+);
+passes!(
+    list,
+    List<LwwRegister<Site, u32>>,
+    List,
+    |it, command| match *command {
+        ListCommand::Insert(index, letter) => it.insert(index)?.write(letter.into()),
+        ListCommand::Remove(index) => it.remove(index),
+        _ => unreachable!(),
+    },
+    it.iter().map(|register| char::from_u32(*register.value().unwrap()).unwrap()).collect()
 );

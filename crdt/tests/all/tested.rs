@@ -141,15 +141,17 @@ impl Specified for Tags<Site> {
 #[test]
 #[ignore = "long: many steps"]
 fn correct_struct_passes_with_crashes_and_the_checks_of_its_state() {
-    Tags::<ActorId>::laws().runs(crate::RUNS).run();
+    laws::check::<Tags<ActorId>>().runs(crate::RUNS).run();
     crdt::laws::check::<Typed<Tags<Site>>>(Mode::Crashes, crate::RUNS);
 }
 
 #[test]
-fn both_entry_points_find_bugs_that_need_several_different_commands() {
+fn all_entry_points_find_bugs_that_need_several_different_commands() {
     for bug in [Bug::ReliesOnTag, Bug::KeepsUses] {
         BUG.set(bug);
-        assert!(matches!(Tags::<ActorId>::laws().try_run(), Err(laws::Error::Failed(_))), "{bug:?}");
+        for check in [laws::check::<Tags<ActorId>>(), Tags::<ActorId>::laws()] {
+            assert!(matches!(check.try_run(), Err(laws::Error::Failed(_))), "{bug:?}");
+        }
         assert!(find::<Typed<Tags<Site>>>(Mode::Causal, 1_000).is_some_and(|it| it.steps.len() <= 8), "{bug:?}");
     }
 }

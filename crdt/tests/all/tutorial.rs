@@ -48,11 +48,11 @@ auction!(Mended, MaxRegister);
 
 #[test]
 fn buggy_auction_fails_with_the_diagram_in_the_readme() {
-    let failure = Auction::laws().try_run().expect_err("a lower bid wins over a higher one").to_string();
+    let failure = laws::check::<Auction>().try_run().expect_err("a lower bid wins over a higher one").to_string();
     assert!(include_str!("../../README.md").contains(failure.trim_end()), "{failure}");
 }
 
 #[test]
 fn fixed_auction_passes() {
-    Mended::laws().runs(seeds::count(3_000)).run();
+    laws::check::<Mended>().runs(seeds::count(3_000)).run();
 }

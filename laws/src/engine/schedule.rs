@@ -3,6 +3,7 @@
 //! A step names an earlier one by its label, so any step can be left out. One that does not apply is skipped.
 
 mod collections;
+mod gaps;
 mod streaks;
 mod swarm;
 

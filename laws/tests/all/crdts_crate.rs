@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crdts::{CmRDT, CvRDT, List, MVReg, Map, Orswot, PNCounter};
 use laws::spec::{self, ListCommand, MapCommand, MapOfSetsCommand, SetCommand};
-use laws::{Check, Command, Delivery, Error, Replica, Value};
+use laws::{Command, Delivery, Error, Replica, Value};
 
 /// A type of `crdts`, and its actor.
 #[derive(Clone)]
@@ -110,14 +110,14 @@ fn by_operations<T: CmRDT<Op: Clone>>() -> Result<(), Error>
 where
     Of<T>: Replica<Update = T::Op>,
 {
-    Check::<Of<T>>::new().updates(Delivery::Causal, |it, op| it.0.apply(op.clone())).try_run()
+    laws::check::<Of<T>>().updates(Delivery::Causal, |it, op| it.0.apply(op.clone())).try_run()
 }
 
 fn by_states<T: CvRDT + Clone>() -> Result<(), Error>
 where
     Of<T>: Replica,
 {
-    Check::<Of<T>>::new().states(|it, other| it.0.merge(other.0.clone())).try_run()
+    laws::check::<Of<T>>().states(|it, other| it.0.merge(other.0.clone())).try_run()
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Bugs that show only after many edits, or with edge values. The default run finds and shrinks each.
+//! Bugs that show only after many edits, or with edge values. Even the narrowest check finds and shrinks each.
 
 use laws::spec::{self, CounterCommand, ListCommand, RegisterCommand};
 use laws::{Check, Delivery, Error, Failure, Replica};

@@ -5,6 +5,7 @@
 mod capabilities;
 mod crdts_crate;
 mod deep_bugs;
+mod defaults;
 mod garbage;
 mod joins_and_streaks;
 mod mutants;

@@ -11,7 +11,7 @@ mod tree;
 
 use std::cell::Cell;
 
-use laws::{Check, Error, Replica};
+use laws::Error;
 
 thread_local! {
     /// The name of the planted bug. It is not a type parameter, so that the harness is compiled once for each type.
@@ -22,13 +22,7 @@ fn has(bug: &str) -> bool {
     BUG.get() == bug
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Options {
-    Default,
-    All,
-}
-
-type Run = fn(Options, u64) -> Result<(), Error>;
+type Run = fn(u64) -> Result<(), Error>;
 
 const TYPES: [(&str, Run, &[&str]); 7] = [
     ("counter", counter::run, counter::BUGS),
@@ -41,18 +35,13 @@ const TYPES: [(&str, Run, &[&str]); 7] = [
 ];
 const SEEDS: [u64; 5] = [0, 1_000_000, 2_000_000, 3_000_000, 4_000_000];
 
-fn run<R: Replica>(check: Check<R>, options: Options, seed: u64) -> Result<(), Error> {
-    let check = if options == Options::All { check.replicas(12).wide_values() } else { check };
-    check.seed(seed).try_run()
-}
-
 /// Prints how many seeds find each mutant, and returns the sum.
-fn found(options: Options) -> usize {
+fn found() -> usize {
     let mut total = 0;
     for (name, run, bugs) in TYPES {
         for bug in bugs {
             BUG.set(bug);
-            let found = SEEDS.iter().filter(|seed| matches!(run(options, **seed), Err(Error::Failed(_)))).count();
+            let found = SEEDS.iter().filter(|seed| matches!(run(**seed), Err(Error::Failed(_)))).count();
             println!("{found} of {}: {name}: {bug}", SEEDS.len());
             total += found;
         }
@@ -64,22 +53,14 @@ fn found(options: Options) -> usize {
 
 #[test]
 #[ignore = "exhaustive: many steps"]
-fn types_without_their_bugs_pass_with_and_without_options() {
+fn types_without_their_bugs_pass() {
     for (name, run, _) in TYPES {
-        for options in [Options::Default, Options::All] {
-            run(options, 0).unwrap_or_else(|why| panic!("{name}: {why}"));
-        }
+        run(0).unwrap_or_else(|why| panic!("{name}: {why}"));
     }
 }
 
 #[test]
 #[ignore = "exhaustive: many steps"]
 fn default_check_finds_mutants_at_the_documented_rate() {
-    assert!(found(Options::Default) >= 111);
-}
-
-#[test]
-#[ignore = "exhaustive: many steps"]
-fn check_with_all_options_finds_mutants_at_the_documented_rate() {
-    assert!(found(Options::All) >= 160);
+    assert!(found() >= 155);
 }

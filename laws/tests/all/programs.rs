@@ -79,7 +79,7 @@ fn failure_can_be_saved_replayed_and_rendered_as_html() {
     assert_says(run("replay saved.json --html page.html"), 1, &["a reads 0, but should read 1"]);
     let rejects = script(r#"echo '{"rejected": true}'"#);
     assert_says(laws(&folder, "replay saved.json", &["sh", "-c", &rejects]), 2, &["nothing was checked"]);
-    assert_says(run(r#"check --commands [{"say":"<b>"}] --runs 20"#), 0, &["passed: converges, 20 schedules"]);
+    assert_says(run(r#"check --commands [{"say":"<b>"}] --runs 20"#), 2, &["no edit changed any value"]);
     let page = std::fs::read_to_string(folder.path().join("page.html")).unwrap();
     assert!(page.contains("<th>a: add 1</th>") && !page.contains("http"));
     let saved = std::fs::read_to_string(folder.path().join("saved.json")).unwrap();
@@ -137,7 +137,7 @@ fn the_rust_register_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
     let replay = failed.1.lines().find(|line| line.starts_with(".replay(")).unwrap_or_default().to_owned();
     assert_says(failed, 101, &[&drawn]);
     assert_says(test(&program.replace(".run()", &replay)), 101, &[&drawn]);
-    for program in [fixed.replace(".run()", &replay), fixed.replace("Causal", "AnyOrder"), fixed] {
+    for program in [fixed.replace(".run()", &replay), fixed] {
         assert_says(test(&program), 0, &["is_a_crdt ... ok"]);
     }
 }
@@ -151,17 +151,9 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
         laws(&folder, flags, &["python3", "my_set.py"])
     };
     std::fs::copy(format!("{ROOT}/adapters/laws.py"), folder.path().join("laws.py")).unwrap();
-    assert_says(
-        run(&program, "check --spec add-wins-set --replicas 8 --wide-values --save failure.json --html failure.html"),
-        1,
-        &[&drawn],
-    );
+    assert_says(run(&program, "check --spec add-wins-set --save failure.json --html failure.html"), 1, &[&drawn]);
     assert_says(run(&fixed, "replay failure.json"), 0, &["passed"]);
-    assert_says(
-        run(&fixed, "check --spec add-wins-set --replicas 8 --wide-values"),
-        0,
-        &["passed: add-wins-set, 1000 schedules"],
-    );
+    assert_says(run(&fixed, "check --spec add-wins-set"), 0, &["passed: add-wins-set, 1000 schedules"]);
     assert_says(run(&fixed, "check --spec remove-wins-set"), 1, &["should read"]);
     // Tags keep their types on the way, and a saved failure keeps its bound.
     let tuples = fixed.replace(r#"f"{self.replica}:{self.count}""#, "self.replica, self.count");
@@ -217,24 +209,88 @@ fn javascript_adapter_sets_the_wall_clock() {
 
 #[test]
 #[ignore = "needs node"]
-fn readme_javascript_counter_passes_only_with_exactly_once_delivery() {
+fn readme_javascript_counter_passes_and_its_mistakes_are_found() {
     let program = blocks(include_str!("../../README.md"), "js")[0];
     let run = |program: &str| {
-        laws(
-            format!("{ROOT}/adapters"),
-            "check --spec counter --runs 50",
-            &["node", "--input-type=module", "-e", program],
-        )
+        let words = ["node", "--input-type=module", "-e", program];
+        laws(format!("{ROOT}/adapters"), "check --spec grow-only-counter --runs 50", &words)
     };
+    let passed = blocks(include_str!("../../README.md"), "text")[1].replace("1000", "50");
+    assert_says(run(program), 0, &[&passed]);
+    let overwrites = program.replace("Math.max(total, this.totals[id] ?? 0)", "total");
+    assert_says(run(&overwrites), 1, &["<- update of step"]);
+    let causal =
+        overwrites.replace("serve(Totals)", r#"serve(Totals, "causal", { replicas: 5, assumes: ["usual-values"] })"#);
+    assert_says(run(&causal), 0, &["at most 5 replicas; each update arrives once, in causal order; the usual values."]);
+}
+
+#[test]
+#[ignore = "needs node"]
+fn javascript_adapter_joins_updates() {
+    let run = |join: &str| {
+        let program = format!(
+            "import {{ serve }} from './laws.mjs';
+            serve(class {{
+                total = 0;
+                edit({{ add }}) {{ this.apply(add); return add; }}
+                apply(amount) {{ this.total += amount; }}
+                join_updates(a, b) {{ return {join}; }}
+                read() {{ return this.total; }}
+            }}, 'exactly-once');"
+        );
+        let words = ["node", "--input-type=module", "-e", &program];
+        laws(format!("{ROOT}/adapters"), "check --spec counter --runs 50", &words)
+    };
+    assert_says(run("a + b"), 0, &["joined updates", "each update arrives exactly once"]);
+    assert_says(run("Math.max(a, b)"), 1, &["updates of steps", "joined"]);
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn python_class_gets_eight_replicas_and_any_order_unless_it_states_less() {
+    let run = |arguments: &str| {
+        let program = format!(
+            "from laws import serve
+class Totals:
+    def __init__(self, replica): self.replica, self.totals = replica, [0] * 4
+    def edit(self, command): self.totals[self.replica] += command['add']; return self.replica, command['add']
+    def apply(self, update): self.totals[update[0]] += update[1]
+    def read(self): return sum(self.totals)
+serve(Totals, {arguments})"
+        );
+        laws(format!("{ROOT}/adapters"), "check --spec counter --runs 60", &["python3", "-Bc", &program])
+    };
+    assert_says(run("replicas=4"), 1, &["a second time", "Assumptions"]);
+    assert_says(run("'exactly-once'"), 2, &["IndexError"]);
+    let narrowed = run("'exactly-once', replicas=4, assumes=['frequent-reads']");
     assert_says(
-        run(program),
+        narrowed,
         0,
-        &["updates exactly once", "were off: --replicas, --wide-values, --max-size, join_updates"],
+        &["Assumed: at most 4 replicas; each update arrives exactly once; a read after each step."],
     );
-    let joining = |sum| program.replace("read()", &format!("join_updates(a, b) {{ return {sum}; }} read()"));
-    assert_says(run(&joining("a + b")), 0, &["joined updates", "--max-size, state"]);
-    assert_says(run(&joining("Math.max(a, b)")), 1, &["updates of steps", "joined"]);
-    assert_says(run(&program.replace("exactly-once", "any-order")), 1, &["a second time"]);
+}
+
+#[test]
+fn hello_without_assumptions_keeps_those_of_release_0_6_0() {
+    // Its one command sets a flag, which is the whole state.
+    let run = |flags: &str, hello: &str| {
+        let program = format!(
+            r#"while read -r line; do at=${{line#*'"replica":'}}; at=${{at%%,*}}; result=0; case "$line" in
+                *hello*) result='{{"ops": ["apply"]{hello}}}' ;;
+                *new*) eval "flag$at=0" ;;
+                *edit* | *apply*) eval "flag$at=1" ;;
+                *) eval "result=\$flag$at" ;;
+            esac; echo "{{\"result\": $result}}"; done"#
+        );
+        laws(ROOT, &format!("check --commands [1] --runs 3{flags}"), &["sh", "-c", &program])
+    };
+    let released = r#", "delivery": "any-order""#;
+    let all = "Assumed: at most 3 replicas; the usual values; a replica with gaps is idle; a read after each step.";
+    assert_says(run("", released), 0, &[all]);
+    assert_says(run(" --replicas 9 --wide-values", released), 0, &["Assumed: at most 9 replicas; a replica with gaps"]);
+    assert_says(run("", r#", "assumes": []"#), 0, &["in any order and repeated", "Assumed: at most 8 replicas."]);
+    assert_says(run("", r#", "assumes": ["luck"]"#), 2, &["unknown variant `luck`", "`usual-values`"]);
+    assert_says(run("", r#", "assumes": [], "replicas": 2"#), 2, &["3 to 16 replicas"]);
 }
 
 #[test]
@@ -273,7 +329,7 @@ fn libraries_from_npm_behave_as_documented() {
     assert!(rows.len() > 10);
     for row in rows {
         let program: Vec<&str> = ["node"].into_iter().chain(row[2].split(' ')).collect();
-        let (runs, status) = if row[4].starts_with("passes") { (200, 0) } else { (1_000, 1) };
-        assert_says(laws(&foreign, &format!("check --runs {runs} --spec {}", row[3]), &program), status, &[]);
+        let status = i32::from(!row[4].starts_with("passes"));
+        assert_says(laws(&foreign, &format!("check --runs 250 --spec {}", row[3]), &program), status, &[]);
     }
 }

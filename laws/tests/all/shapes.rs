@@ -112,7 +112,7 @@ impl<const BYTES: usize> Replica for Paths<BYTES> {
 }
 
 #[test]
-fn default_check_has_keys_that_are_prefixes_only_if_the_type_can_hold_them() {
+fn narrow_check_has_keys_that_are_prefixes_only_if_the_type_can_hold_them() {
     assert!(failure_of(Paths::<99>::check()).to_string().contains("\"xy\""));
     Paths::<1>::check().run();
     failure_of(Paths::<1>::check().wide_values());

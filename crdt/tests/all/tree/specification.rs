@@ -24,9 +24,16 @@ struct Subject<const BUG: u8>(Replica<Tree<Named>>);
 fn execute(tree: &mut Edit<'_, Tree<Named>>, command: TreeCommand, bug: u8) -> Result<(), EditError> {
     let now = tree.current();
     let id = |name: u32| now.iter().find(|(_, node)| node.name.value() == Some(&name)).unwrap().0;
+    // The command's index counts only the siblings that are read, and not the node that moves.
+    let place = |moved: u32, parent: Option<u32>, index: usize| {
+        let children = now.children(parent.map(id));
+        let names = children.iter().map(|child| now.get(*child).unwrap().name.value());
+        let others: Vec<_> = names.filter(|name| *name != Some(&moved)).collect();
+        (0..others.len()).filter(|at| others[*at].is_some()).nth(index).unwrap_or(others.len())
+    };
     match command {
         TreeCommand::Insert(name, parent, index) => {
-            let node = tree.insert(parent.map(id), index)?;
+            let node = tree.insert(parent.map(id), place(name, parent, index))?;
             tree.at(node)?.name().set(name)
         }
         TreeCommand::Move(name, parent, index) if bug == MOVE_COPIES && now.children(Some(id(name))).is_empty() => {
@@ -35,7 +42,7 @@ fn execute(tree: &mut Edit<'_, Tree<Named>>, command: TreeCommand, bug: u8) -> R
             let value = now.get(id(name)).unwrap().value.value();
             value.map_or(Ok(()), |value| execute(tree, TreeCommand::Write(name, *value), bug))
         }
-        TreeCommand::Move(name, parent, index) => tree.move_to(id(name), parent.map(id), index),
+        TreeCommand::Move(name, parent, index) => tree.move_to(id(name), parent.map(id), place(name, parent, index)),
         TreeCommand::Remove(name) => tree.remove(id(name)),
         TreeCommand::Write(name, value) => tree.at(id(name))?.value().set(value),
         _ => unreachable!(),
@@ -59,7 +66,9 @@ impl<const BUG: u8> ::laws::Replica for Subject<BUG> {
         let name = |id| *tree.get(id).unwrap().name.value().unwrap();
         let conflicts = if BUG == CYCLE_VANISHES { tree.conflicts() } else { Vec::new() };
         let is_in_cycle = |id| conflicts.iter().any(|it| it.node == id && it.kind == crdt::TreeConflictKind::Cycle);
-        let is_read = |id| !std::iter::successors(Some(id), |id| tree.parent(*id)).any(is_in_cycle);
+        // A move that overtakes the insertion of its node shows the node without its fields.
+        let is_hidden = |id| is_in_cycle(id) || tree.get(id).unwrap().name.value().is_none();
+        let is_read = |id| !std::iter::successors(Some(id), |id| tree.parent(*id)).any(is_hidden);
         let row = |(id, node): (NodeId, &Named)| TreeNode {
             name: name(id),
             parent: tree.parent(id).map(name),
@@ -71,8 +80,8 @@ impl<const BUG: u8> ::laws::Replica for Subject<BUG> {
 
 fn check<const BUG: u8>(runs: u64) -> Check<Subject<BUG>> {
     let merge = |own: &mut Subject<BUG>, saved: &Vec<u8>| own.0.merge(&State::load(saved).unwrap()).unwrap();
-    let check = Check::<Subject<BUG>>::new().sent_states(|own| own.0.state().save(), merge);
-    check.updates(Delivery::Causal, |own, delta| own.0.apply(delta).unwrap()).runs(runs)
+    let check = ::laws::check::<Subject<BUG>>().sent_states(|own| own.0.state().save(), merge);
+    check.updates(Delivery::AnyOrder, |own, delta| own.0.apply(delta).unwrap()).runs(runs)
 }
 
 #[test]

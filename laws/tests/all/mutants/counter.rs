@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use laws::spec::{self, CounterCommand};
-use laws::{Check, Error, Replica};
+use laws::{Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const BUGS: &[&str] = &[SAVES_32_BITS, SKIPS_EQUAL_VALUE];
 const SAVES_32_BITS: &str = "totals are saved in 32 bits";
@@ -52,6 +52,6 @@ fn load(_: u8, mut saved: Counter) -> Counter {
     saved
 }
 
-pub(super) fn run(options: Options, seed: u64) -> Result<(), Error> {
-    super::run(Check::new().states(merge).saving(Counter::clone, load), options, seed)
+pub(super) fn run(seed: u64) -> Result<(), Error> {
+    laws::check::<Counter>().states(merge).saving(Counter::clone, load).seed(seed).try_run()
 }

@@ -1,9 +1,9 @@
 //! An operation-based replicated growable array.
 
 use laws::spec::{self, ListCommand};
-use laws::{Check, Delivery, Error, Replica};
+use laws::{Delivery, Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const BUGS: &[&str] = &[SKIPS_SIBLINGS, STOPS_AT_TOMBSTONE, TOGGLES, TRIMS, ONE_CODE_UNIT];
 const SKIPS_SIBLINGS: &str = "an insertion skips later siblings, but not their descendants";
@@ -86,6 +86,6 @@ impl List {
     }
 }
 
-pub(super) fn run(options: Options, seed: u64) -> Result<(), Error> {
-    super::run(Check::new().updates(Delivery::Causal, List::apply).saving(List::clone, List::load), options, seed)
+pub(super) fn run(seed: u64) -> Result<(), Error> {
+    laws::check::<List>().updates(Delivery::Causal, List::apply).saving(List::clone, List::load).seed(seed).try_run()
 }

@@ -1,12 +1,11 @@
 //! A state-based last-writer-wins map with a hybrid clock.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use laws::spec::{self, MapCommand};
-use laws::{Check, Error, Replica};
+use laws::{Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const BUGS: &[&str] =
     &[WALL_ONLY, NO_TIE_BREAK, IGNORES_REMOVALS, SAME_VALUE, UNKNOWN_KEY, FOLDS_CASE, SEEKS];
@@ -18,15 +17,10 @@ const UNKNOWN_KEY: &str = "a merge drops the tombstone of a key that it does not
 const FOLDS_CASE: &str = "a restart puts the keys in lower case";
 const SEEKS: &str = "a merge compares with the first key that starts with the other's";
 
-thread_local! {
-    /// The right time, for a check that sets no clocks.
-    static NOW: Cell<u64> = const { Cell::new(0) };
-}
-
 #[derive(Clone, Default)]
 struct Map {
     id: u8,
-    wall: Option<u64>,
+    wall: u64,
     latest: u64,
     entries: BTreeMap<String, (u64, u8, Option<u32>)>,
 }
@@ -45,9 +39,7 @@ impl Replica for Map {
             MapCommand::Remove(key) => (key, None),
             _ => unreachable!(),
         };
-        NOW.set(NOW.get() + 1);
-        let wall = self.wall.unwrap_or(NOW.get());
-        self.latest = if has(WALL_ONLY) { wall } else { wall.max(self.latest + 1) };
+        self.latest = if has(WALL_ONLY) { self.wall } else { self.wall.max(self.latest + 1) };
         self.entries.insert(key.clone(), (self.latest, self.id, value));
     }
 
@@ -81,8 +73,8 @@ fn load(_: u8, mut saved: Map) -> Map {
     saved
 }
 
-pub(super) fn run(options: Options, seed: u64) -> Result<(), Error> {
-    let check = Check::new().states(merge).saving(Map::clone, load);
-    let check = if options == Options::All { check.skewed_clocks(|it, time| it.wall = Some(time)) } else { check };
-    super::run(check, options, seed)
+pub(super) fn run(seed: u64) -> Result<(), Error> {
+    let check = laws::check::<Map>().states(merge).saving(Map::clone, load);
+    let check = check.skewed_clocks(|it, time| it.wall = time);
+    check.seed(seed).try_run()
 }

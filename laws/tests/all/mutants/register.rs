@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use laws::spec::{self, RegisterCommand};
-use laws::{Check, Error, Replica};
+use laws::{Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const BUGS: &[&str] = &[ONE_PER_VALUE, JOINS_EQUAL_VALUES, THREE_SIBLINGS, TWO_VECTORS];
 const ONE_PER_VALUE: &str = "of siblings with the same value only one is kept";
@@ -67,6 +67,6 @@ fn merge(ours: &mut Register, theirs: &Register) {
     ours.siblings = kept.into_iter().collect();
 }
 
-pub(super) fn run(options: Options, seed: u64) -> Result<(), Error> {
-    super::run(Check::new().states(merge), options, seed)
+pub(super) fn run(seed: u64) -> Result<(), Error> {
+    laws::check::<Register>().states(merge).seed(seed).try_run()
 }

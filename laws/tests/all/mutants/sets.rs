@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use laws::spec::{self, SetCommand};
-use laws::{Check, Delivery, Error, Replica};
+use laws::{Delivery, Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const DOTTED_BUGS: &[&str] =
     &[COMMON_ONLY, GREATEST_DOT, SAME_ELEMENTS, KEEPS_BOTH, EIGHT_SLOTS, FIRST_PAGE];
@@ -77,8 +77,8 @@ impl Dotted {
     }
 }
 
-pub(super) fn run_dotted(options: Options, seed: u64) -> Result<(), Error> {
-    super::run(Check::new().states(Dotted::merge), options, seed)
+pub(super) fn run_dotted(seed: u64) -> Result<(), Error> {
+    laws::check::<Dotted>().states(Dotted::merge).seed(seed).try_run()
 }
 
 pub(super) const TAGGED_BUGS: &[&str] = &[TWO_TAGS, SPENDS_TOMBSTONE, JOINED_TAG, FEW_TOMBSTONES, COUNTS_LIVE];
@@ -151,7 +151,7 @@ impl Tagged {
     }
 }
 
-pub(super) fn run_tagged(options: Options, seed: u64) -> Result<(), Error> {
-    let check = Check::new().updates(Delivery::AnyOrder, Tagged::apply).saving(Tagged::clone, Tagged::load);
-    super::run(check, options, seed)
+pub(super) fn run_tagged(seed: u64) -> Result<(), Error> {
+    let check = laws::check::<Tagged>().updates(Delivery::AnyOrder, Tagged::apply).saving(Tagged::clone, Tagged::load);
+    check.seed(seed).try_run()
 }

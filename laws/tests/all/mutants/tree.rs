@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use laws::spec::{self, TreeCommand, TreeNode};
-use laws::{Check, Delivery, Error, Replica};
+use laws::{Delivery, Error, Replica};
 
-use super::{Options, has};
+use super::has;
 
 pub(super) const BUGS: &[&str] = &[ONE_LEVEL, THREE_LEVELS, MOVE_WRITES, LATE_REMOVAL];
 const ONE_LEVEL: &str = "only a cycle of two nodes is prevented";
@@ -132,6 +132,6 @@ impl Tree {
     }
 }
 
-pub(super) fn run(options: Options, seed: u64) -> Result<(), Error> {
-    super::run(Check::new().updates(Delivery::Causal, Tree::apply), options, seed)
+pub(super) fn run(seed: u64) -> Result<(), Error> {
+    laws::check::<Tree>().updates(Delivery::Causal, Tree::apply).seed(seed).try_run()
 }

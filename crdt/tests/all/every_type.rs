@@ -1,0 +1,159 @@
+//! Every type that has commands in `crdt::laws`, under the default of the crate `laws`: eight replicas, long runs, states with
+//! gaps, crashes and wrong clocks. Replicas need only converge. `laws.rs` and `named_specs.rs` check their values.
+#![expect(deprecated, reason = "`Document` stays supported")]
+
+use std::any::Any;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use ::laws::spec::Variety;
+use ::laws::{Delivery, Replica, Rng, Spec};
+use crdt::laws::{Arbitrary, Gen, Nested, Owned, Sent, Site, Subject, Typed};
+use crdt::{
+    AwSet, BoundedCounter, Counter, Document, DwFlag, EwFlag, Expiring, GCounter, GSet, Hll, Json, List, Log,
+    LwwRegister, LwwSet, Map, MaxRegister, MinRegister, MvRegister, Num, PnCounter, RwSet, Seq, ZSet,
+};
+
+/// A command is the seed from which the type draws it, and a value is its debug form.
+#[derive(Default)]
+struct Seeds;
+
+impl Spec for Seeds {
+    type Command = u64;
+    type Value = String;
+    const NAME: &'static str = "seeds";
+
+    fn generate(&self, random: &mut Rng) -> u64 {
+        random.u64(..100)
+    }
+
+    fn generate_varied(&self, random: &mut Rng, variety: Variety) -> u64 {
+        random.u64(..if variety == Variety::Few { 12 } else { 10_000 })
+    }
+}
+
+/// A [`Subject`] without its type, so that the harness is compiled once.
+trait Erased: Any {
+    fn copy(&self) -> Box<dyn Erased>;
+    fn execute(&mut self, wall_ms: u64, seed: u64) -> Option<Rc<dyn Any>>;
+    fn receive(&mut self, delta: &dyn Any);
+    fn absorb(&mut self, other: &dyn Any);
+    fn restart(&mut self, site: Site);
+    fn shown(&self) -> String;
+}
+
+impl<T: Subject + 'static> Erased for T {
+    fn copy(&self) -> Box<dyn Erased> {
+        Box::new(self.clone())
+    }
+
+    fn execute(&mut self, wall_ms: u64, seed: u64) -> Option<Rc<dyn Any>> {
+        let command = T::Command::arbitrary(&mut Gen::from_size_and_seed(8, seed));
+        let (delta, _) = self.run(wall_ms, &command)?;
+        Some(Rc::new(delta))
+    }
+
+    fn receive(&mut self, delta: &dyn Any) {
+        self.apply(delta.downcast_ref().unwrap());
+    }
+
+    fn absorb(&mut self, other: &dyn Any) {
+        self.merge(other.downcast_ref().unwrap());
+    }
+
+    fn restart(&mut self, site: Site) {
+        self.renew(site);
+    }
+
+    fn shown(&self) -> String {
+        format!("{:?}", self.value())
+    }
+}
+
+type Start = fn(Site) -> Box<dyn Erased>;
+
+thread_local!(static START: Cell<Option<Start>> = const { Cell::new(None) });
+
+struct Own {
+    subject: Box<dyn Erased>,
+    wall_ms: u64,
+}
+
+impl Clone for Own {
+    fn clone(&self) -> Self {
+        Self { subject: self.subject.copy(), wall_ms: self.wall_ms }
+    }
+}
+
+impl Replica for Own {
+    type Spec = Seeds;
+    type Update = Rc<dyn Any>;
+
+    fn new(replica: u8) -> Self {
+        Self { subject: START.get().unwrap()(Site { replica, life: 0 }), wall_ms: 0 }
+    }
+
+    fn accepts(&self, seed: &u64) -> bool {
+        self.subject.copy().execute(self.wall_ms, *seed).is_some()
+    }
+
+    fn edit(&mut self, seed: &u64) -> Rc<dyn Any> {
+        self.subject.execute(self.wall_ms, *seed).unwrap()
+    }
+
+    fn read(&self) -> String {
+        self.subject.shown()
+    }
+}
+
+fn converges(start: Start) {
+    START.set(Some(start));
+    let restore = |replica, life, backup: &Own| {
+        let mut restored = backup.clone();
+        restored.subject.restart(Site { replica, life });
+        restored
+    };
+    ::laws::check::<Own>()
+        .updates(Delivery::AnyOrder, |own, delta| own.subject.receive(&**delta))
+        .states(|own, other| own.subject.absorb(&*other.subject))
+        .crashes(Own::clone, restore)
+        .skewed_clocks(|own, wall_ms| own.wall_ms = wall_ms)
+        .runs(seeds::count(1_000).max(8))
+        .run();
+}
+
+macro_rules! each {
+    ($($name:ident: $type:ty,)*) => {$(
+        #[test]
+        fn $name() {
+            converges(|site| Box::new(<$type>::start(site)));
+        }
+    )*};
+}
+
+each! {
+    multi_value_register: Typed<Nested<MvRegister<Site, u8>>>,
+    lww_register: Typed<Nested<LwwRegister<Site, u8>>>,
+    max_register: Typed<Nested<MaxRegister<Site, u8>>>,
+    min_register: Typed<Nested<MinRegister<Site, u8>>>,
+    enable_wins_flag: Typed<Nested<EwFlag<Site>>>,
+    disable_wins_flag: Typed<Nested<DwFlag<Site>>>,
+    add_wins_set: Typed<Nested<AwSet<Site, u8>>>,
+    remove_wins_set: Typed<Nested<RwSet<Site, u8>>>,
+    lww_set: Typed<Nested<LwwSet<Site, u8>>>,
+    sorted_set: Typed<Nested<ZSet<Site, u8>>>,
+    counter: Typed<Nested<Counter<Site>>>,
+    number: Typed<Nested<Num<Site>>>,
+    log: Typed<Nested<Log<Site, u8>>>,
+    expiring: Typed<Nested<Expiring<EwFlag<Site>>>>,
+    sequence: Typed<Nested<Seq<Site, u8>>>,
+    document: Typed<Document<Site>>,
+    list: Sent<List<MvRegister<Site, (u64, u8, u8)>>>,
+    map: Sent<Map<u8, EwFlag<Site>>>,
+    json: Sent<Json<Site>>,
+    grow_only_counter: Owned<GCounter<Site>>,
+    pn_counter: Owned<PnCounter<Site>>,
+    bounded_counter: Owned<BoundedCounter<Site>>,
+    grow_only_set: Owned<GSet<u8>>,
+    hyperloglog: Owned<Hll>,
+}
