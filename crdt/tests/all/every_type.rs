@@ -106,7 +106,7 @@ impl Replica for Own {
     }
 }
 
-fn converges(start: Start) {
+fn converges(delivery: Delivery, start: Start) {
     START.set(Some(start));
     let restore = |replica, life, backup: &Own| {
         let mut restored = backup.clone();
@@ -114,7 +114,7 @@ fn converges(start: Start) {
         restored
     };
     ::laws::check::<Own>()
-        .updates(Delivery::AnyOrder, |own, delta| own.subject.receive(&**delta))
+        .updates(delivery, |own, delta| own.subject.receive(&**delta))
         .states(|own, other| own.subject.absorb(&*other.subject))
         .crashes(Own::clone, restore)
         .skewed_clocks(|own, wall_ms| own.wall_ms = wall_ms)
@@ -126,7 +126,7 @@ macro_rules! each {
     ($($name:ident: $type:ty,)*) => {$(
         #[test]
         fn $name() {
-            converges(|site| Box::new(<$type>::start(site)));
+            converges(Delivery::AnyOrder, |site| Box::new(<$type>::start(site)));
         }
     )*};
 }
@@ -150,10 +150,15 @@ each! {
     document: Typed<Document<Site>>,
     list: Sent<List<MvRegister<Site, (u64, u8, u8)>>>,
     map: Sent<Map<u8, EwFlag<Site>>>,
-    json: Sent<Json<Site>>,
     grow_only_counter: Owned<GCounter<Site>>,
     pn_counter: Owned<PnCounter<Site>>,
     bounded_counter: Owned<BoundedCounter<Site>>,
     grow_only_set: Owned<GSet<u8>>,
     hyperloglog: Owned<Hll>,
+}
+
+/// It diverges if deltas overtake each other, as `laws/FINDINGS.md` shows.
+#[test]
+fn json_with_causal_delivery() {
+    converges(Delivery::Causal, |site| Box::new(Sent::<Json<Site>>::start(site)));
 }

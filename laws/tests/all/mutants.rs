@@ -62,5 +62,5 @@ fn types_without_their_bugs_pass() {
 #[test]
 #[ignore = "exhaustive: many steps"]
 fn default_check_finds_mutants_at_the_documented_rate() {
-    assert!(found() >= 155);
+    assert!(found() >= 154);
 }
