@@ -204,7 +204,6 @@ fn report(failure: &Failure, save: Option<&Path>, html: Option<&Path>) -> u8 {
 }
 
 /// Runs the task that the arguments name.
-#[must_use]
 pub fn main() -> ExitCode {
     let task = Task::parse();
     let (outcome, common, save) = match &task {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use laws::spec::{self, CounterCommand, ListCommand, MapCommand, MapOfSetsCommand, SetCommand, TreeCommand};
 use laws::{Assumption, Check, Delivery, Error, Failure, Replica, Spec};
+use serde_json::json;
 
 /// The bugs of a [`Map`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -348,7 +349,6 @@ fn each_specification_requires_that_an_edit_shows() {
         assert_eq!(spec.check_edit(&command, &before, &after), Ok(()), "{command:?}");
         assert!(spec.check_edit(&command, &before, &before).is_err(), "{command:?}");
     }
-    use serde_json::json;
     let x = || "x".to_owned();
     requires(spec::Counter, CounterCommand { add: -3 }, json!(2), json!(-1));
     requires(spec::MultiValueRegister, spec::RegisterCommand { write: 2 }, json!([1, 2]), json!([2]));
