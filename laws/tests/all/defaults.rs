@@ -27,7 +27,7 @@ enum Bug {
 
 thread_local!(static BUG: Cell<Bug> = const { Cell::new(Bug::None) });
 
-/// A writer, and the number of its write.
+/// A writer, and the number of its write. The upper 16 bits of that count its crashes.
 type Id = (u8, u32);
 
 #[derive(Clone)]
@@ -77,7 +77,7 @@ impl Replica for Map {
     fn read(&self) -> BTreeMap<String, u32> {
         self.read_writes.set(self.writes.len());
         let writers = if BUG.get() == Bug::ShortWriter { 4 } else { u8::MAX };
-        let rank = |write: &Write| (write.time, write.id.0 % writers);
+        let rank = |write: &Write| (write.time, write.id.0 % writers, write.id.1 >> 16);
         let mut winners: BTreeMap<&str, &Write> = BTreeMap::new();
         for write in &self.writes {
             let winner = winners.entry(&write.key).or_insert(write);
