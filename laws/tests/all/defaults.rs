@@ -278,7 +278,7 @@ struct Random {
     last: Option<(u32, u64, u32)>,
 }
 
-thread_local!(static WRITERS: RefCell<laws::Rng> = RefCell::new(laws::Rng::with_seed(1)));
+thread_local!(static WRITERS: RefCell<laws::Rng> = const { RefCell::new(laws::Rng::with_seed(1)) });
 
 impl Replica for Random {
     type Spec = spec::LwwRegister;
