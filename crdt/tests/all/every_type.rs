@@ -54,11 +54,11 @@ impl<T: Subject + 'static> Erased for T {
     }
 
     fn receive(&mut self, delta: &dyn Any) {
-        self.apply(delta.downcast_ref().unwrap());
+        self.apply(delta.downcast_ref().expect("a run has one type"));
     }
 
     fn absorb(&mut self, other: &dyn Any) {
-        self.merge(other.downcast_ref().unwrap());
+        self.merge(other.downcast_ref().expect("a run has one type"));
     }
 
     fn restart(&mut self, site: Site) {
@@ -90,7 +90,7 @@ impl Replica for Own {
     type Update = Rc<dyn Any>;
 
     fn new(replica: u8) -> Self {
-        Self { subject: START.get().unwrap()(Site { replica, life: 0 }), wall_ms: 0 }
+        Self { subject: START.get().expect("the test has set its type")(Site { replica, life: 0 }), wall_ms: 0 }
     }
 
     fn accepts(&self, seed: &u64) -> bool {
@@ -98,7 +98,7 @@ impl Replica for Own {
     }
 
     fn edit(&mut self, seed: &u64) -> Rc<dyn Any> {
-        self.subject.execute(self.wall_ms, *seed).unwrap()
+        self.subject.execute(self.wall_ms, *seed).expect("it has accepted the command")
     }
 
     fn read(&self) -> String {
