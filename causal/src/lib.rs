@@ -49,7 +49,8 @@
 //! Operations are named as in the papers: `sync`, `context` (the papers' *join*), `discard`, `event`, `update`.
 //!
 //! `no_std` with `alloc`; no heap allocation for up to four actors without gaps and one sibling. Features: `token`
-//! (default), `hmac` (sealed tokens), `serde`, `uuid`, `std` (random actors, and a lease in a file).
+//! (default), `hmac` (sealed tokens), `serde`, `uuid`, `std` (random actors, and a lease in a file), `storage` (a map on
+//! your own storage), `sqlite` (that storage for SQLite).
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -57,7 +58,7 @@ extern crate alloc;
 #[cfg(feature = "std")]
 extern crate std;
 
-#[cfg(all(doctest, feature = "std"))]
+#[cfg(all(doctest, feature = "sqlite"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
 

@@ -5,11 +5,14 @@
 //! peers seq-insert NAME ROUNDS   nanoseconds per insertion, a line for each round
 //! peers text-edit NAME ROUNDS    nanoseconds per edit, bytes of the file, microseconds to load it; a line for each round
 //! peers tree-move loro ROUNDS    nanoseconds per move in a tree with a subscriber, a line for each round
+//! peers map NAME ROWS            microseconds per put, to open, for a first sync and for one of a row; bytes of the last
 //! ```
 //!
 //! The trace is from the automerge paper (Kleppmann, Beresford 2017): 259,778 single-character edits by one author,
 //! leaving 104,852 characters. No crate exports it, so it is read from the benchmark files of `loro-internal`, a
 //! dependency of `loro`.
+
+mod maps;
 
 use std::fs::File;
 use std::io::BufReader;
@@ -288,6 +291,15 @@ fn main() {
                 println!("{}", loro_tree_move().as_nanos() as f64 / TREE_MOVES as f64);
             }
         }
-        _ => panic!("usage: peers trace | peers seq-insert|text-edit|tree-move NAME ROUNDS"),
+        ["map", name, rows] => {
+            let rows = rows.parse().expect("a number of rows");
+            let measure = if name == "loro" { maps::loro } else { maps::automerge };
+            // The first run warms up.
+            measure(rows);
+            let run = measure(rows);
+            let times = [run.puts / rows as u32, run.open, run.first_sync, run.row_sync];
+            println!("{} {}", times.map(|time| (time.as_secs_f64() * 1e6).to_string()).join(" "), run.row_sync_bytes);
+        }
+        _ => panic!("usage: peers trace | peers seq-insert|text-edit|tree-move NAME ROUNDS | peers map NAME ROWS"),
     }
 }

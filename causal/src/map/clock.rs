@@ -42,6 +42,11 @@ pub(super) struct Unfolded {
     pub(super) is_exact: bool,
 }
 
+/// Returns the boundaries that leave only each device's latest start unfolded.
+pub(super) fn latest_starts(dots: &CausalContext<Writer>) -> Boundaries {
+    dots.iter().map(|(writer, _)| (writer.device, writer.start)).collect()
+}
+
 /// Returns the dots before the boundaries.
 fn before(boundaries: &Boundaries, dots: &CausalContext<Writer>) -> CausalContext<Writer> {
     let mut old = CausalContext::new();
@@ -70,6 +75,12 @@ impl Clock {
             folds.push(Fold { device, before: boundaries[&device], hash });
         }
         Self { folds, recent: dots.minus(&old) }
+    }
+
+    /// Iterates over the devices that have a fold.
+    #[cfg(feature = "storage")]
+    pub(super) fn folded_devices(&self) -> impl Iterator<Item = ActorId> {
+        self.folds.iter().map(|fold| fold.device)
     }
 
     pub(super) fn unfold(&self, own: &CausalContext<Writer>) -> Unfolded {

@@ -54,3 +54,9 @@ pub(super) fn hash(dot: &Dot<Writer>) -> u64 {
     }
     hash
 }
+
+/// Returns a start's random number, and replaces it with another that is as random.
+pub(super) fn take_nonce(nonce: &mut ActorId) -> ActorId {
+    let next = ActorId(nonce.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+    core::mem::replace(nonce, next)
+}

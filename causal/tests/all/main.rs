@@ -2,11 +2,13 @@
 
 #[cfg(all(feature = "serde", feature = "uuid", feature = "hmac"))]
 mod formats;
-#[cfg(feature = "serde")]
+#[cfg(feature = "storage")]
 mod map;
+#[cfg(feature = "serde")]
+mod map_in_memory;
 #[cfg(feature = "token")]
 mod models;
-#[cfg(all(feature = "serde", feature = "std"))]
+#[cfg(feature = "sqlite")]
 mod notes;
 mod papers;
 mod resolution;

@@ -118,18 +118,15 @@ fn concurrent_commands_on_one_device_lose_no_write() {
     assert_eq!(world.notes("phone", &["show"]).lines().count(), 16);
 }
 
+/// The example of 0.6.0 has made the files. After a sync, the phone has removed "old" and the laptop has written "new".
 #[test]
-fn retired_device_that_returns_brings_its_own_notes_and_no_removed_one() {
+fn files_of_0_6_0_open_and_sync_on() {
     let world = World::new();
-    world.notes("phone", &["write", "a", "1"]);
-    world.notes("phone", &["sync", "tablet"]);
-    world.notes("tablet", &["write", "b", "2"]);
-    world.notes("phone", &["remove", "a"]);
-    let devices = world.notes("phone", &["devices"]);
-    assert_eq!(world.notes("phone", &["retire", devices.lines().nth(1).unwrap()]), "");
-    assert_eq!(world.notes("phone", &["devices"]).lines().count(), 1);
-    world.notes("phone", &["sync", "tablet"]);
-    assert_eq!([world.notes("phone", &["show"]), world.notes("tablet", &["show"])], ["b\n  2\n"; 2]);
+    std::fs::write(world.path("phone"), include_bytes!("../stores/0.6.0/phone.sqlite")).unwrap();
+    std::fs::write(world.path("laptop"), include_bytes!("../stores/0.6.0/laptop.sqlite")).unwrap();
+    assert_eq!(world.notes("laptop", &["show"]), "kept\n  1\nnew\n  3\nold\n  2\n");
+    assert_eq!(world.notes("phone", &["sync", "laptop"]), "");
+    assert_eq!([world.notes("phone", &["show"]), world.notes("laptop", &["show"])], ["kept\n  1\nnew\n  3\n"; 2]);
 }
 
 #[test]
@@ -137,9 +134,10 @@ fn damaged_files_and_wrong_commands_are_reported() {
     let world = World::new();
     assert!(world.notes("phone", &["wirte", "a", "1"]).contains("no such command: wirte a 1"));
     world.notes("phone", &["write", "a", "1"]);
-    assert!(world.notes("phone", &["sync", "./phone"]).contains("cannot sync with itself"));
+    assert!(world.notes("phone", &["sync", "./phone"]).is_empty());
     std::fs::write(world.path("stick"), "a text file, and no database").unwrap();
     assert!(world.notes("phone", &["sync", "stick"]).starts_with("notes: stick: file is not a database"));
-    rusqlite::Connection::open(world.path("phone")).unwrap().execute("DELETE FROM notes", []).unwrap();
-    assert!(world.notes("phone", &["show"]).starts_with("notes: phone: the rows are not those that were stored"));
+    let database = rusqlite::Connection::open(world.path("phone")).unwrap();
+    database.execute("DELETE FROM replicated_map WHERE id = ?1", [b"ra"]).unwrap();
+    assert!(world.notes("phone", &["sync", "new"]).starts_with("notes: the storage has lost or changed the row \"a\""));
 }

@@ -15,7 +15,7 @@ pub enum MapError {
     OtherClock,
     /// No map has made these changes.
     Malformed,
-    /// Two values have one dot: two starts had the same random number, or a key or value differs from its stored or sent copy.
+    /// Two keys have one dot: two starts had the same random number, or a key differs from its stored or sent copy.
     /// [`ReplicatedMap::key_of`](crate::ReplicatedMap::key_of) finds the row. Write its value again, or correct its key in storage.
     DoubleSpent(DoubleSpentDot<Writer>),
     /// The operating system has no random numbers.
@@ -32,7 +32,7 @@ impl fmt::Display for MapError {
             Self::Malformed => f.write_str("the changes are damaged: a key or a dot comes twice, or a dot is not in their clock"),
             Self::DoubleSpent(DoubleSpentDot(dot)) => write!(
                 f,
-                "the write {dot} has two values: two starts had the same random number, or a key or value was changed in storage or in transit"
+                "the write {dot} has two keys: two starts had the same random number, or a key was changed in storage or in transit"
             ),
             Self::NoRandomNumbers => f.write_str("the operating system has no random numbers"),
         }

@@ -7,9 +7,9 @@ use crate::{ActorId, CausalContext, Dot, DotFun, MAX_COUNTER, NodeClock, Waterma
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Row<V> {
-    pub(super) values: DotFun<Writer, V>,
+    pub(in crate::map) values: DotFun<Writer, V>,
     /// The dots of removals. They only tell which rows a peer must get.
-    pub(super) removals: DotFun<Writer, ()>,
+    pub(in crate::map) removals: DotFun<Writer, ()>,
 }
 
 impl<V> Default for Row<V> {
@@ -53,7 +53,7 @@ pub struct Header {
     /// The id that it had before it learned that it is a restored backup or a copy.
     pub(super) former: Option<ActorId>,
     /// With each dot it has all that its writer had seen, because a sync takes in all that the sender has.
-    pub(super) clock: CausalContext<Writer>,
+    pub(in crate::map) clock: CausalContext<Writer>,
     /// The dots of the clock that are not truncated.
     pub(super) logged: CausalContext<Writer>,
     /// For each peer: the logged dots that it is known to have.

@@ -21,23 +21,23 @@ pub struct Batch<'m, K, V> {
 
 impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
     pub(super) fn new(map: &'m mut ReplicatedMap<K, V>, mut header: Header, mut rows: BTreeMap<K, Row<V>>) -> Self {
-        let truncated = map.header.logged.minus(&header.logged);
+        let truncated = map.store.header.logged.minus(&header.logged);
         for key in map.keys_with(&truncated) {
-            let row = &map.rows[key];
+            let row = &map.store.rows[key];
             if !row.removals.is_empty() && !rows.contains_key(key) {
                 rows.insert(key.clone(), row.clone());
             }
         }
-        for key in &map.uncertain {
+        for key in &map.store.uncertain {
             if !rows.contains_key(key) {
-                rows.insert(key.clone(), map.rows.get(key).cloned().unwrap_or_default());
+                rows.insert(key.clone(), map.store.rows.get(key).cloned().unwrap_or_default());
             }
         }
         for (key, row) in &mut rows {
             row.removals.retain(|dot, ()| header.logged.contains(dot));
-            header.checksum ^= map.rows.get(key).map_or(0, Row::checksum) ^ row.checksum();
+            header.checksum ^= map.store.rows.get(key).map_or(0, Row::checksum) ^ row.checksum();
         }
-        map.uncertain.extend(rows.keys().cloned());
+        map.store.uncertain.extend(rows.keys().cloned());
         Self { map, header, rows, nonce: None }
     }
 
@@ -60,7 +60,7 @@ impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
     /// Returns whether there is nothing to store.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.header == self.map.header
+        self.rows.is_empty() && self.header == self.map.store.header
     }
 
     /// Stores the batch with `write`, unless it is empty, and then changes the map.
@@ -78,9 +78,9 @@ impl<'m, K: Ord + Clone, V: Clone> Batch<'m, K, V> {
     /// Changes the map. Call it once the batch is stored, if the storage is asynchronous or there is none.
     pub fn commit(self) {
         let Self { map, header, rows, nonce } = self;
-        map.header = header;
+        map.store.header = header;
         map.nonce = nonce.unwrap_or(map.nonce);
-        map.uncertain.clear();
+        map.store.uncertain.clear();
         for (key, row) in rows {
             map.set_row(key, row);
         }

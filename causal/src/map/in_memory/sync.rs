@@ -3,26 +3,28 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use crate::map::clock::Boundaries;
+use crate::dot::differ;
+use crate::map::clock::latest_starts;
+use crate::map::writer::take_nonce;
 use crate::map::{Batch, Clock, MapError, ReplicatedMap, Row, Writer};
-use crate::{ActorId, CausalContext, DoubleSpentDot};
+use crate::{ActorId, CausalContext, DotFun, DoubleSpentDot};
 
 /// The answer to a [`Clock`]: all that its owner lacks. It may be lost, come late or come twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Changes<K, V> {
-    sender: ActorId,
+    pub(in crate::map) sender: ActorId,
     /// The sender's earlier id, for which no removals need to be kept.
-    former: Option<ActorId>,
+    pub(in crate::map) former: Option<ActorId>,
     /// The sender's dots, which are the causal context of every row.
-    clock: Clock,
-    scope: Scope,
-    rows: Vec<(K, Row<V>)>,
+    pub(in crate::map) clock: Clock,
+    pub(in crate::map) scope: Scope,
+    pub(in crate::map) rows: Vec<(K, Row<V>)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-enum Scope {
+pub(in crate::map) enum Scope {
     /// The rows with these dots. The receiver must have the sender's other dots.
     News(CausalContext<Writer>),
     /// All rows, since the receiver lacks dots that the sender has truncated. These are the dots that it has not.
@@ -49,7 +51,7 @@ impl<K, V> Changes<K, V> {
     }
 
     /// Checks that each dot is one of the sender's, and that no dot and no key comes twice.
-    fn checked_rows(&self, sent: &CausalContext<Writer>) -> Result<BTreeMap<&K, &Row<V>>, MapError>
+    pub(in crate::map) fn checked_rows(&self, sent: &CausalContext<Writer>) -> Result<BTreeMap<&K, &Row<V>>, MapError>
     where
         K: Ord,
     {
@@ -73,26 +75,23 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
     /// Returns the clock to send to a peer, which answers with [`Self::changes_for`].
     #[must_use]
     pub fn clock(&self) -> Clock {
-        let mut boundaries = Boundaries::new();
+        let header = &self.store.header;
         // A peer that has a dot of a writer has the writers before it too.
-        for (writer, _) in self.header.clock.minus(&self.header.logged).iter() {
-            boundaries.insert(writer.device, writer.start);
-        }
-        Clock::fold(&self.header.clock, &boundaries)
+        Clock::fold(&header.clock, &latest_starts(&header.clock.minus(&header.logged)))
     }
 
     /// Returns what the device with this clock lacks: the rows that have changed, or all rows if the log no longer tells which.
     #[must_use]
     pub fn changes_for(&self, clock: &Clock) -> Changes<K, V> {
-        let header = &self.header;
+        let header = &self.store.header;
         let theirs = clock.unfold(&header.clock);
         let news = header.clock.minus(&theirs.dots);
         let (keys, scope) = if header.logged.covers(&news) {
             (self.keys_with(&news), Scope::News(news))
         } else {
-            (self.rows.keys().collect(), Scope::All(header.logged.clone()))
+            (self.store.rows.keys().collect(), Scope::All(header.logged.clone()))
         };
-        let rows = keys.into_iter().map(|key| (key.clone(), self.rows[key].clone())).collect();
+        let rows = keys.into_iter().map(|key| (key.clone(), self.store.rows[key].clone())).collect();
         let clock = Clock::fold(&header.clock, &theirs.boundaries);
         Changes { sender: header.device, former: header.former, clock, scope, rows }
     }
@@ -105,7 +104,7 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
     where
         V: PartialEq,
     {
-        let own = &self.header.clock;
+        let own = &self.store.header.clock;
         let sent = changes.clock.unfold(own);
         if !sent.is_exact {
             return Err(MapError::OtherClock);
@@ -123,18 +122,21 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
             Scope::News(news) if !own.covers(&sent.minus(news)) => return Err(MapError::OtherClock),
             Scope::News(news) => news,
             Scope::All(logged) => {
-                keys.extend(self.rows.keys());
+                keys.extend(self.store.rows.keys());
                 logged
             }
         };
 
         let mut rows = BTreeMap::new();
+        let mut rewritten = Vec::new();
         let no_row = Row::default();
         for key in keys {
             let theirs = received.get(key).copied().unwrap_or(&no_row);
-            let mut row = self.rows.get(key).cloned().unwrap_or_default();
-            let outcome = row.values.join(own, &theirs.values, &sent).map_err(MapError::DoubleSpent)?;
-            let mut has_changed = outcome.changed();
+            let mut row = self.store.rows.get(key).cloned().unwrap_or_default();
+            let (their_values, both) = separate(&mut row.values, &theirs.values);
+            let outcome = row.values.join(own, &their_values, &sent).map_err(MapError::DoubleSpent)?;
+            let mut has_changed = outcome.changed() || !both.is_empty();
+            rewritten.extend(both.into_iter().map(|value| (key.clone(), value)));
             // Our own removals stay, although the sender may have truncated them: our other peers may lack them.
             for dot in theirs.removals.dots() {
                 if !own.contains(dot) {
@@ -147,14 +149,14 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
             }
         }
 
-        let mut header = self.header.clone();
+        let mut header = self.store.header.clone();
         let news = sent.minus(own);
         header.logged.union(&news.intersection(logged_there));
         header.clock.union(&sent);
         // Peers would take the clock of one device with this id for that of the other.
         if news.iter().any(|(writer, _)| writer.device == header.device) {
             // The first nonce of a new device is its id.
-            self.take_nonce();
+            take_nonce(&mut self.nonce);
             header.former = Some(core::mem::replace(&mut header.device, self.nonce));
         }
         // A device without dots may have stored nothing, and then has another id at its next start.
@@ -168,6 +170,35 @@ impl<K: Ord + Clone, V: Clone> ReplicatedMap<K, V> {
             header.note_peer(changes.sender, &sent);
             header.truncate_stable();
         }
-        Ok(Batch::new(self, header, rows))
+        if rewritten.is_empty() {
+            return Ok(Batch::new(self, header, rows));
+        }
+        let nonce = take_nonce(&mut self.nonce);
+        for (key, value) in rewritten {
+            rows.entry(key).or_default().values.insert(header.mint(nonce), value);
+        }
+        Ok(Batch::new(self, header, rows).with_nonce(nonce))
     }
+}
+
+/// Finds the dots under which two devices hold different values, as they do after one has dropped a field that it did not know.
+///
+/// Takes such a value out of `own`, and returns it with the other, to be written again as siblings. Also returns the values of the
+/// other device that can be joined as usual.
+fn separate<V: Clone + PartialEq>(
+    own: &mut DotFun<Writer, V>,
+    theirs: &DotFun<Writer, V>,
+) -> (DotFun<Writer, V>, Vec<V>) {
+    let mut joinable = theirs.clone();
+    let mut both = Vec::new();
+    for (dot, value) in theirs.iter() {
+        let Some(own_value) = own.get(dot).filter(|own| differ(*own, value)).cloned() else { continue };
+        joinable.insert(*dot, own_value.clone());
+        // Otherwise each sync with a device that still drops the field would add a sibling.
+        if !own.iter().any(|(_, sibling)| sibling == value) {
+            own.retain(|other, _| other != dot);
+            both.extend([own_value, value.clone()]);
+        }
+    }
+    (joinable, both)
 }

@@ -1,0 +1,149 @@
+//! Measures `ReplicatedMap` on SQLite. Run `cargo bench -p causal --features sqlite --bench map`.
+//!
+//! With `PEERS` naming the program of `benches/peers`, it also runs Automerge and Loro. It reads its memory from Linux's `/proc`.
+
+use std::error::Error;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+use std::{env, fs};
+
+use causal::ReplicatedMap;
+use causal::map::Sqlite;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+type Map = ReplicatedMap<String, String, Sqlite>;
+
+/// A key of 16 bytes in no order, and a value of 80.
+fn row(number: usize) -> (String, String) {
+    let key = format!("{:016x}", (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let value = key.repeat(5);
+    (key, value)
+}
+
+fn open(path: &Path) -> Outcome<Map> {
+    Ok(Map::open_in(Sqlite::open(path)?, "rows")?)
+}
+
+fn micros<T>(work: impl FnOnce() -> Outcome<T>) -> Outcome<(f64, T)> {
+    let start = Instant::now();
+    let result = work()?;
+    Ok((start.elapsed().as_secs_f64() * 1e6, result))
+}
+
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
+}
+
+/// Returns the microseconds of a sync, and the bytes of its messages.
+fn pull(map: &mut Map, other: &Map) -> Outcome<(f64, usize)> {
+    let mut bytes = 0;
+    let (time, ()) = micros(|| {
+        map.pull(|request| {
+            let answer = other.answer(request)?;
+            bytes += request.len() + answer.len();
+            Ok(answer)
+        })
+    })?;
+    Ok((time, bytes))
+}
+
+/// Compares a put with an `INSERT` into a table of as many rows in the same database, in alternating rounds.
+fn puts(map: &mut Map, rows: usize, added: &mut usize, settings: &str) -> Outcome {
+    map.storage().connection().execute_batch(settings)?;
+    let (mut inserts, mut puts, mut overwrites) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..9 {
+        let numbers = *added..*added + 40;
+        *added = numbers.end;
+        let mut insert = map.storage().connection().prepare_cached("INSERT INTO plain VALUES (?1, ?2)")?;
+        let (time, ()) =
+            micros(|| Ok(numbers.clone().try_for_each(|new| insert.execute(row(rows + new)).map(drop))?))?;
+        inserts.push(time / 40.0);
+        drop(insert);
+        for (times, first) in [(&mut puts, Some(rows)), (&mut overwrites, None)] {
+            let mut keys = numbers.clone().map(|new| row(first.map_or(new * 7_919 % rows, |first| first + new)));
+            times.push(micros(|| Ok(keys.try_for_each(|(key, value)| map.put(key, value))?))?.0 / 40.0);
+        }
+    }
+    let (insert, put, overwrite) = (median(inserts), median(puts), median(overwrites));
+    let ratios = format!("{:.2} and {:.2} times", put / insert, overwrite / insert);
+    println!("  INSERT {insert:.0} µs, put {put:.0} µs, overwrite {overwrite:.0} µs: {ratios} ({settings})");
+    Ok(())
+}
+
+fn measure(home: &Path, rows: usize) -> Outcome {
+    println!("{rows} rows");
+    let path = home.join(format!("phone-{rows}"));
+    let mut phone = open(&path)?;
+    let (fill, ()) =
+        micros(|| Ok(phone.transaction(|map| (0..rows).map(row).try_for_each(|it| map.put(it.0, it.1)))?))?;
+    let file = fs::metadata(&path)?.len();
+    let (plain_fill, ()) = micros(|| {
+        let transaction = phone.storage().connection().unchecked_transaction()?;
+        transaction.execute_batch("CREATE TABLE plain (key TEXT PRIMARY KEY, value TEXT)")?;
+        for pair in (0..rows).map(row) {
+            transaction.prepare_cached("INSERT INTO plain VALUES (?1, ?2)")?.execute(pair)?;
+        }
+        Ok(transaction.commit()?)
+    })?;
+    let plain_file = fs::metadata(&path)?.len() - file;
+    println!("  in one transaction: put {:.1} µs, {:.2} times INSERT", fill / rows as f64, fill / plain_fill);
+    println!("  file: {} bytes a row, {} in a plain table", file / rows as u64, plain_file / rows as u64);
+
+    let key = row(rows / 2).0;
+    let opens = (0..9).map(|_| Ok(micros(|| Ok(open(&path)?.get(&key)?))?.0)).collect::<Outcome<_>>()?;
+    println!("  open and read a row: {:.0} µs", median(opens));
+
+    let mut laptop = open(&home.join(format!("laptop-{rows}")))?;
+    let (time, bytes) = pull(&mut laptop, &phone)?;
+    println!("  first sync: {time:.0} µs, {bytes} bytes");
+    for (name, keeps_log) in [("with", true), ("without", false)] {
+        let (mut times, mut most) = (Vec::new(), 0);
+        for round in 0..5 {
+            let value = row(rows + round).1;
+            phone.put(key.clone(), value.clone())?;
+            if !keeps_log {
+                phone.truncate()?;
+            }
+            let (time, bytes) = pull(&mut laptop, &phone)?;
+            assert_eq!(laptop.get(&key)?, [value]);
+            times.push(time);
+            most = most.max(bytes);
+        }
+        println!("  sync of one row, {name} the log: {:.0} µs, at most {most} bytes", median(times));
+    }
+
+    let mut added = 0;
+    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL")?;
+    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
+    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")?;
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or("unknown");
+    println!("  peak memory of the process, with both devices and SQLite's caches: {}", peak.trim());
+    Ok(())
+}
+
+fn peer(program: &str, name: &str) -> Outcome {
+    let mut columns = [const { Vec::new() }; 5];
+    for _ in 0..5 {
+        let line = String::from_utf8(Command::new(program).args(["map", name, "1000"]).output()?.stdout)?;
+        for (column, figure) in columns.iter_mut().zip(line.split_whitespace()) {
+            column.push(figure.parse()?);
+        }
+    }
+    let [put, open, first, one, bytes] = columns.map(median);
+    println!("  {name}, in memory: put {put:.1} µs, open {open:.0} µs, first sync {first:.0} µs");
+    println!("  {name}, sync of one row: {one:.0} µs, {bytes} bytes");
+    Ok(())
+}
+
+fn main() -> Outcome {
+    let home = tempfile::tempdir()?;
+    measure(home.path(), 1_000)?;
+    if let Ok(program) = env::var("PEERS") {
+        peer(&program, "automerge")?;
+        peer(&program, "loro")?;
+    }
+    measure(home.path(), 1_000_000)
+}

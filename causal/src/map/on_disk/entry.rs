@@ -1,0 +1,92 @@
+//! [`Entry`], and the encoding of values. Nothing else decodes one.
+
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::dot::differ;
+use crate::map::on_disk::error::printable;
+use crate::map::on_disk::records::{self, Row};
+use crate::map::{Error, Key, Record, Storage, Writer};
+use crate::{CausalContext, Dot};
+
+/// A key with its values, which are not decoded yet.
+#[derive(Clone, Debug)]
+pub struct Entry<K, V> {
+    key: K,
+    row: Row,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<K: Key, V: DeserializeOwned + PartialEq> Entry<K, V> {
+    pub(super) fn new((id, bytes): Record) -> Result<Self, Error> {
+        Ok(Self { key: decode_key(&id[1..])?, row: records::decode(&id, &bytes)?, values: PhantomData })
+    }
+
+    /// Returns the key.
+    pub fn key(&self) -> &K {
+        &self.key
+    }
+
+    /// Returns the values: one, or several concurrent ones.
+    ///
+    /// # Errors
+    /// [`Error::Undecodable`] if one is not a `V`.
+    pub fn values(&self) -> Result<Vec<V>, Error> {
+        self.siblings().into_iter().map(|(_, value)| value).collect()
+    }
+
+    /// Returns each value or the reason that it is not a `V`, with its dot, which names the device that wrote it.
+    pub fn siblings(&self) -> Vec<(Dot<Writer>, Result<V, Error>)> {
+        siblings(&self.key.to_bytes(), &self.row)
+    }
+
+    /// Returns the dots of the values, for a later `update`.
+    pub fn context(&self) -> CausalContext<Writer> {
+        self.row.dots()
+    }
+}
+
+pub(super) fn encode<V: Serialize + DeserializeOwned>(value: &V) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    ciborium::into_writer(value, &mut bytes).map_err(|why| Error::Unencodable(why.to_string()))?;
+    // Otherwise it would replace values that can be read with one that no device can.
+    decode::<V>(&bytes).map_err(Error::Unencodable)?;
+    Ok(bytes)
+}
+
+fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+    ciborium::from_reader(bytes).map_err(|why| match why {
+        ciborium::de::Error::Semantic(_, message) => message,
+        ciborium::de::Error::RecursionLimitExceeded => "it is nested too deeply".into(),
+        ciborium::de::Error::Io(_) | ciborium::de::Error::Syntax(_) => "it is not CBOR".into(),
+    })
+}
+
+pub(super) fn decode_key<K: Key>(key: &[u8]) -> Result<K, Error> {
+    K::from_bytes(key)
+        .ok_or_else(|| Error::Undecodable { key: printable(key), reason: "its key has another type".into() })
+}
+
+pub(super) fn siblings<V: DeserializeOwned + PartialEq>(key: &[u8], row: &Row) -> Vec<(Dot<Writer>, Result<V, Error>)> {
+    let mut siblings: Vec<(Dot<Writer>, Result<V, Error>)> = Vec::new();
+    for (dot, bytes) in &row.0 {
+        let value = decode(bytes).map_err(|reason| Error::Undecodable { key: printable(key), reason });
+        // Two devices that import one value may encode it differently, as they do a `HashMap`.
+        let is_copy = siblings.iter().any(|(earlier_dot, earlier)| match (earlier, &value) {
+            (Ok(earlier), Ok(value)) => earlier_dot == dot && !differ(earlier, value),
+            _ => false,
+        });
+        if !is_copy {
+            siblings.push((*dot, value));
+        }
+    }
+    siblings
+}
+
+pub(super) fn values<V: DeserializeOwned + PartialEq>(storage: &dyn Storage, key: &[u8]) -> Result<Vec<V>, Error> {
+    siblings(key, &Row::read(storage, key)?).into_iter().map(|(_, value)| value).collect()
+}
