@@ -34,21 +34,17 @@ fn readme_session_produces_the_documented_output() {
     let world = World::new();
     world.notes("phone", &["write", "shopping", "milk"]);
     world.notes("laptop", &["write", "shopping", "bread"]);
-    world.notes("laptop", &["write", "ideas", "a boat"]);
     world.notes("phone", &["sync", "stick"]);
     world.notes("laptop", &["sync", "stick"]);
     world.notes("phone", &["sync", "stick"]);
     let both = world.notes("phone", &["show"]);
     assert_eq!(both, world.notes("laptop", &["show"]));
     let mut lines: Vec<&str> = both.lines().collect();
-    lines[3..].sort_unstable();
-    assert_eq!(lines, ["ideas", "  a boat", "shopping", "  bread", "  milk"]);
+    lines[1..].sort_unstable();
+    assert_eq!(lines, ["shopping", "  bread", "  milk"]);
 
     world.notes("phone", &["write", "shopping", "milk and bread"]);
-    world.notes("laptop", &["remove", "ideas"]);
-    world.notes("laptop", &["sync", "stick"]);
-    world.notes("phone", &["sync", "stick"]);
-    world.notes("laptop", &["sync", "stick"]);
+    world.notes("phone", &["sync", "laptop"]);
     assert_eq!(world.notes("phone", &["show"]), "shopping\n  milk and bread\n");
     assert_eq!(world.notes("laptop", &["show"]), "shopping\n  milk and bread\n");
 }

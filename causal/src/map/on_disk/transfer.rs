@@ -65,7 +65,12 @@ impl Transfer {
     }
 
     pub(super) fn find(storage: &dyn Storage, sender: ActorId) -> Result<Option<Self>, Error> {
-        records::get(storage, &transfer_key(sender))
+        let id = transfer_key(sender);
+        match records::get::<Self>(storage, &id)? {
+            // Its progress would be saved under another key, and the sync would never end.
+            Some(transfer) if transfer.sender != sender => Err(damaged(&id)),
+            found => Ok(found),
+        }
     }
 
     pub(super) fn save(&self, writes: &mut Writes<'_>) -> Result<(), Error> {
