@@ -67,7 +67,7 @@ fn answer(storage: &dyn Storage, request_bytes: &[u8]) -> Result<Vec<u8>, Error>
         let envelope = to_postcard(&(&header.name, &answer, &unlogged)).len() + 2 * DOT_BYTES;
         let room = MAX_MESSAGE_BYTES.saturating_sub(envelope).max(MAX_MESSAGE_BYTES / 16);
         let page = to_postcard(&page(storage, &wanted, room)?);
-        answer.content = Content::Piece(piece(&page, *partial, room, unlogged));
+        answer.content = Content::Piece(piece(&page, *partial, room, unlogged).into());
     }
     Ok(answer.encode(&header.name))
 }

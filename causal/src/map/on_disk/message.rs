@@ -4,6 +4,7 @@
 //! message = version:1 | kind:1 | postcard of (name, Request or Answer) | xxh3 of all that:8
 //! ```
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -60,7 +61,7 @@ pub(super) enum Content {
     /// The request's folds of these devices differ from the sender's.
     Unfold(Vec<ActorId>),
     /// A piece of a [`Page`], which is nearly always all of it.
-    Piece(Piece),
+    Piece(Box<Piece>),
     /// The content of each range of the request.
     Ranges(Vec<RangeContent>),
 }

@@ -120,7 +120,7 @@ impl Receiver<'_> {
                     transfer.unlogged.union(&piece.unlogged);
                     transfer.begin_comparison();
                 }
-                if let Some(page) = transfer.assemble(&mut self.writes, piece)? {
+                if let Some(page) = transfer.assemble(&mut self.writes, *piece)? {
                     transfer.advance(&page)?;
                     if transfer.is_complete() {
                         return self.finish(&transfer, page, answer.values_hash);
