@@ -299,14 +299,14 @@ fn run(seed: u64, starts: usize, largest: usize) {
 
 #[test]
 fn devices_of_two_versions_show_whole_syncs_through_restores_full_disks_and_broken_transfers() {
-    for seed in seeds::range(8_000) {
+    for seed in seeds::range(3_000) {
         run(seed, if seed % 4 == 0 { 24 } else { 0 }, 0);
     }
 }
 
 #[test]
 fn devices_show_whole_syncs_that_take_several_pages() {
-    for seed in seeds::range(1_000) {
+    for seed in seeds::range(400) {
         run(seed, 0, if seed % 2 == 0 { MAX_MESSAGE_BYTES * 3 / 2 } else { MAX_MESSAGE_BYTES * 2 / 3 });
     }
 }

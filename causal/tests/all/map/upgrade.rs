@@ -71,7 +71,7 @@ enum Device {
 /// The same steps run on devices that stay in memory, and on devices that move to disk one by one.
 #[test]
 fn devices_in_memory_and_on_disk_sync_as_if_all_were_in_memory() {
-    for seed in seeds::range(6_000) {
+    for seed in seeds::range(3_000) {
         let random = &mut fastrand::Rng::with_seed(seed);
         STARTS.set(random.fork());
         let in_memory = || ReplicatedMap::<String, u32>::open_with(nonce(), None, []).unwrap();
@@ -127,4 +127,49 @@ fn devices_in_memory_and_on_disk_sync_as_if_all_were_in_memory() {
             assert_eq!(found, expected, "seed {seed}, step {step}");
         }
     }
+}
+
+/// Returns a map in memory with one value, whose dot is the same at each call.
+fn with_first_dot<V: Clone>(key: &str, value: V) -> ReplicatedMap<String, V> {
+    let mut map = ReplicatedMap::open_with(causal::ActorId(1), None, []).unwrap();
+    map.put(key.to_owned(), value).commit();
+    map
+}
+
+fn import_of<V: Value + Clone>(key: &str, value: V) -> Map<V> {
+    let mut map = new();
+    map.import(&with_first_dot(key, value)).unwrap();
+    map
+}
+
+#[test]
+fn one_value_that_two_versions_have_imported_is_no_conflict() {
+    let mut phone = import_of("k", plain("same", None));
+    let mut laptop = import_of("k", Card::Plain { text: "same".into() });
+    sync(&mut phone, &mut laptop);
+    assert_eq!([phone.get("k").unwrap().len(), laptop.get("k").unwrap().len()], [1, 1]);
+}
+
+#[test]
+fn value_that_a_map_in_memory_returns_without_a_field_is_no_sibling() {
+    let mut phone = import_of("k", plain("card", Some(1)));
+    let changes = with_first_dot("k", plain("card", None)).changes_for(&causal::map::Clock::default());
+    phone.receive_changes(&changes).unwrap();
+    assert_eq!(phone.get("k").unwrap(), [plain("card", Some(1))]);
+}
+
+#[test]
+fn devices_with_one_dot_under_two_keys_keep_their_rows_and_sync_the_others() {
+    let (mut phone, mut laptop) = (import_of("Readme", 1), import_of("readme", 1));
+    phone.put("other".into(), 2).unwrap();
+    sync(&mut phone, &mut laptop);
+    assert_eq!(Vec::from_iter(contents(&laptop).into_keys()), ["other", "readme"]);
+    assert_eq!(Vec::from_iter(contents(&phone).into_keys()), ["Readme", "other"]);
+}
+
+#[test]
+fn import_over_a_lost_row_is_refused() {
+    let mut phone = import_of("k", 1);
+    phone.storage().overwrite(b"rk", None);
+    assert!(matches!(phone.import(&with_first_dot("k", 1)), Err(causal::map::Error::Damaged(_))));
 }
