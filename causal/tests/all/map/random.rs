@@ -300,13 +300,13 @@ fn run(seed: u64, starts: usize, largest: usize) {
 #[test]
 fn devices_of_two_versions_show_whole_syncs_through_restores_full_disks_and_broken_transfers() {
     for seed in seeds::range(3_000) {
-        run(seed, if seed % 4 == 0 { 24 } else { 0 }, 0);
+        run(seed, if seed.is_multiple_of(4) { 24 } else { 0 }, 0);
     }
 }
 
 #[test]
 fn devices_show_whole_syncs_that_take_several_pages() {
     for seed in seeds::range(400) {
-        run(seed, 0, if seed % 2 == 0 { MAX_MESSAGE_BYTES * 3 / 2 } else { MAX_MESSAGE_BYTES * 2 / 3 });
+        run(seed, 0, if seed.is_multiple_of(2) { MAX_MESSAGE_BYTES * 3 / 2 } else { MAX_MESSAGE_BYTES * 2 / 3 });
     }
 }

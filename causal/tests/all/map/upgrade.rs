@@ -63,6 +63,7 @@ fn second_import_revives_nothing() {
     assert_eq!(map.iter().count(), 0);
 }
 
+#[expect(clippy::large_enum_variant, reason = "there are four")]
 enum Device {
     InMemory(ReplicatedMap<String, u32>),
     OnDisk(Map<u32>),
