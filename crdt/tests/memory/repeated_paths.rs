@@ -10,8 +10,8 @@ use crate::{HELD, PEAK};
 
 const ELEMENTS: usize = 200;
 const NAME_BYTES: usize = 100_000;
-/// The copies of a name that states, deltas, their bytes and histories may hold together. One for each element would be twice this.
-const MAX_COPIES: isize = 100;
+/// The copies of a name that states, deltas, their bytes and histories may hold together. One for each element would be four times this.
+const MAX_COPIES: isize = 50;
 const NOW_MS: u64 = 1_800_000_000_000;
 
 type Root<'r, 'e> = &'r mut Edit<'e, Json>;
