@@ -106,7 +106,7 @@ impl Replica for Own {
     }
 }
 
-fn converges(delivery: Delivery, start: Start) {
+fn converges(start: Start) {
     START.set(Some(start));
     let restore = |replica, life, backup: &Own| {
         let mut restored = backup.clone();
@@ -114,7 +114,7 @@ fn converges(delivery: Delivery, start: Start) {
         restored
     };
     ::laws::check::<Own>()
-        .updates(delivery, |own, delta| own.subject.receive(&**delta))
+        .updates(Delivery::AnyOrder, |own, delta| own.subject.receive(&**delta))
         .states(|own, other| own.subject.absorb(&*other.subject))
         .crashes(Own::clone, restore)
         .skewed_clocks(|own, wall_ms| own.wall_ms = wall_ms)
@@ -126,7 +126,7 @@ macro_rules! each {
     ($($name:ident: $type:ty,)*) => {$(
         #[test]
         fn $name() {
-            converges(Delivery::AnyOrder, |site| Box::new(<$type>::start(site)));
+            converges(|site| Box::new(<$type>::start(site)));
         }
     )*};
 }
@@ -149,6 +149,7 @@ each! {
     sequence: Typed<Nested<Seq<Site, u8>>>,
     document: Typed<Document<Site>>,
     list: Sent<List<MvRegister<Site, (u64, u8, u8)>>>,
+    json: Sent<Json<Site>>,
     map: Sent<Map<u8, EwFlag<Site>>>,
     grow_only_counter: Owned<GCounter<Site>>,
     pn_counter: Owned<PnCounter<Site>>,
@@ -157,8 +158,27 @@ each! {
     hyperloglog: Owned<Hll>,
 }
 
-/// It diverges if deltas overtake each other, as `laws/FINDINGS.md` shows.
+/// Of equal arrays the first shows, and their order is open until the anchors of all have arrived.
 #[test]
-fn json_with_causal_delivery() {
-    converges(Delivery::Causal, |site| Box::new(Sent::<Json<Site>>::start(site)));
+fn equal_arrays_show_alike_in_any_order_of_their_deltas() {
+    let new = |id| crdt::Replica::<Json>::new(crdt::causal::Minter::once(crdt::ActorId(id)));
+    let array = serde_json::json!([{"k": [1]}, 2]);
+    for ids in [[1, 2], [2, 1]] {
+        let [mut one, mut other] = ids.map(new);
+        let deltas = [
+            one.try_edit(1, |it| it.key("a").set(array.clone())).unwrap().0,
+            one.try_edit(2, |it| it.key("a").set(2)).unwrap().0,
+            one.try_edit(3, |it| it.key("a").set(array.clone())).unwrap().0,
+            one.try_edit(4, |it| it.key("a").array().insert(0)?.set("new")).unwrap().0,
+            other.try_edit(5, |it| it.key("a").set(array.clone())).unwrap().0,
+        ];
+        let [forwards, backwards] = [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0]].map(|order| {
+            let mut third = new(3);
+            for at in order {
+                third.apply(&deltas[at]).unwrap();
+            }
+            third.to_value()
+        });
+        assert_eq!(forwards, backwards);
+    }
 }

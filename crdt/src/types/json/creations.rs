@@ -75,6 +75,8 @@ pub(super) struct Rivals<A> {
     /// For each creation: whether its contents have been edited.
     is_edited: Vec<bool>,
     winner: Option<usize>,
+    /// Whether the winner was chosen while elements waited for their anchors. Those can still change the order of the creations.
+    is_provisional: bool,
 }
 
 /// The elements that a creation owns: for each, its offset, its index among all, and its value without what edits have added.
@@ -85,7 +87,7 @@ impl<A: Actor> Rivals<A> {
         let creations = if atoms.len() > 2 { creations(atoms, kind) } else { return None };
         let has_edit = atoms.iter().any(|(_, atom)| atom.value == *kind && atom.at != INITIAL);
         let has_losers = creations.len() > 1 || (has_edit && creations.iter().any(|it| it.at == INITIAL));
-        has_losers.then_some(Self { creations, has_edit, is_edited: Vec::new(), winner: None })
+        has_losers.then_some(Self { creations, has_edit, is_edited: Vec::new(), winner: None, is_provisional: false })
     }
 
     fn is_same_as(&self, other: &Self) -> bool {
@@ -94,7 +96,8 @@ impl<A: Actor> Rivals<A> {
 
     /// Chooses the latest of the edited creations, or else of all. Of equal ones the first shows, so that what was appended
     /// to any of them follows it.
-    fn choose<T: PartialEq>(&mut self, owned: impl Fn(&Creation<A>) -> Owned<T>) {
+    fn choose<T: PartialEq>(&mut self, has_waiting: bool, owned: impl Fn(&Creation<A>) -> Owned<T>) {
+        self.is_provisional = has_waiting;
         let all = self.creations.iter().enumerate().filter(|(_, it)| it.at != INITIAL || !self.has_edit);
         self.winner = all.clone().max_by_key(|(at, it)| (self.is_edited[*at], it.at)).map(|(at, _)| at);
         if let Some(latest) = self.winner.filter(|latest| !self.is_edited[*latest]) {
@@ -104,6 +107,11 @@ impl<A: Actor> Rivals<A> {
             self.winner = equal.min_by_key(|(_, other)| other.first().map(|(_, index, _)| *index)).map(|(at, _)| at);
             debug_assert!(self.winner.is_some(), "the latest creation equals itself");
         }
+    }
+
+    /// Returns whether its winner stays after a merge, given which creations are edited now.
+    fn holds_for(&self, is_edited: &[bool]) -> bool {
+        !self.is_provisional && self.is_edited == is_edited
     }
 
     fn losers(&self) -> impl Iterator<Item = (usize, &Creation<A>)> {
@@ -202,7 +210,7 @@ impl<A: Actor> Json<A> {
     pub(super) fn text_view(&self) -> Option<&TextView<A>> {
         let build = || {
             let (mut rivals, mut text) = (self.text_rivals()?, self.fields.text.or_empty().into_owned());
-            rivals.choose(|creation| owned_characters(&text, creation));
+            rivals.choose(text.characters().has_waiting(), |creation| owned_characters(&text, creation));
             text.characters_mut().kill(&rivals.hidden());
             Some(TextView { rivals, text })
         };
@@ -239,7 +247,7 @@ impl<A: Actor> Json<A> {
     fn follow(&self, mut view: TextView<A>, (own, delta, theirs): Merged<'_, A>) -> Option<TextView<A>> {
         let rivals = self.text_rivals()?;
         let is_complete = rivals.creations.iter().all(|creation| own.covers(&creation.dots()));
-        let is_same = is_complete && rivals.is_same_as(&view.rivals) && rivals.is_edited == view.rivals.is_edited;
+        let is_same = is_complete && rivals.is_same_as(&view.rivals) && view.rivals.holds_for(&rivals.is_edited);
         delta.fields.text.store().filter(|_| is_same).into_iter().for_each(|it| view.text.join_delta(own, it, theirs));
         is_same.then_some(view)
     }
@@ -265,10 +273,10 @@ impl<A: Actor> Json<A> {
             }
         };
         rivals.is_edited = rivals.creations.iter().enumerate().map(is_edited).collect();
-        if let Some(old) = old.filter(|old| old.is_edited == rivals.is_edited) {
+        if let Some(old) = old.filter(|old| old.holds_for(&rivals.is_edited)) {
             return (Some(old), false);
         }
-        rivals.choose(|creation| owned_elements(&list, creation));
+        rivals.choose(list.has_waiting(), |creation| owned_elements(&list, creation));
         (Some(rivals), true)
     }
 

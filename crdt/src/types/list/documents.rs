@@ -51,6 +51,11 @@ impl<A: Actor, S: DotStore<Actor = A>> List<S> {
         placed.filter(|(dot, _)| !self.is_stale(dot)).filter_map(|(_, slot)| self.element(&slot.item))
     }
 
+    /// Returns whether some elements wait for their anchors.
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.slots.has_waiting()
+    }
+
     fn is_stale(&self, slot: &Dot<A>) -> bool {
         self.index.as_ref().is_some_and(|index| index.stale.contains(slot))
     }
