@@ -71,11 +71,7 @@ impl Partition {
             write => self.write_key(txn, key, write, pending),
         };
 
-        // The general code lists its events, but nobody reads the list of a direct write.
-        if pending.is_direct && !pending.changes.is_empty() {
-            let changes = std::mem::take(&mut pending.changes);
-            pending.push_unlisted(&changes);
-        }
+        pending.unlist();
         outcome
     }
 

@@ -262,7 +262,8 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
                 replica.transact(|partition, txn| match &ops[..] {
                     // Such a command is a request of its own, and no call.
                     [(key, Op::Write(write @ (Write::Set(_) | Write::RemoveKey)))] => {
-                        partition.write_into(txn, key, write, &crate::NoProcedures, &mut pending).unwrap();
+                        partition.write_key(txn, key, write, &mut pending).unwrap();
+                        pending.unlist();
                     }
                     _ => drop(partition.execute(txn, &mut pending, work).unwrap()),
                 });

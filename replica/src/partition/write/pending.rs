@@ -157,6 +157,15 @@ impl PendingWrite {
         }
     }
 
+    /// Ends a direct write. The general code lists its events, but nobody reads that list.
+    #[inline]
+    pub(in crate::partition) fn unlist(&mut self) {
+        if self.is_direct && !self.changes.is_empty() {
+            let changes = std::mem::take(&mut self.changes);
+            self.push_unlisted(&changes);
+        }
+    }
+
     /// Returns whether it is an ordinary write, of which nobody takes notes.
     #[inline]
     pub(in crate::partition) fn is_plain(&self) -> bool {
