@@ -37,7 +37,7 @@ const IGNORED: &str = "
     server_cpulist set-max-* set-proc-title shutdown-* slave-* slot-migration-* slowlog-entry-*
     socket-mark-id stop-writes-on-bgsave-error stream-idmp-* stream-node-* supervised syslog-* tcp-backlog tcp-keepalive
     tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers tls-session-* use-exit-on-panic watchdog-period
-    zset-max-*";
+    vset-* zset-max-*";
 
 /// Returns the effect of a Redis setting that is not also a flag of Dotted, or `None` if there is no such setting.
 pub(crate) fn meaning(name: &str, value: &str) -> Option<Meaning> {

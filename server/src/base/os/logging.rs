@@ -29,6 +29,8 @@ static LOGGER: OnceLock<Logger> = OnceLock::new();
 pub enum LogFormat {
     /// Time, level, message, and fields as `name=value`.
     #[default]
+    // That is Valkey's name for its plain format.
+    #[value(alias = "legacy")]
     Text,
     /// One JSON object per line: `timestamp`, `level`, `message` and the fields.
     Json,
