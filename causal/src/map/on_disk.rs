@@ -174,7 +174,8 @@ impl<K: Key, V: Serialize + DeserializeOwned + PartialEq, S: Storage> Replicated
         writes.commit()
     }
 
-    /// Reads all rows, and checks that they are those that the map has stored.
+    /// Reads all rows, and checks that they are those that the map has stored. A row that the storage has lost whole reads as absent,
+    /// so only this or a device that asks for the row notices it.
     ///
     /// # Errors
     /// [`Error::Damaged`] if they are not.

@@ -127,9 +127,16 @@ fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error
                 replaced = Some((dot, dots));
                 next_logged = log.next_by_dot(storage)?;
             }
-            size += values.iter().map(|value| DOT_BYTES + value.key.len() + value.bytes.len()).sum::<usize>();
+            let values_size: usize = values.iter().map(|value| DOT_BYTES + value.key.len() + value.bytes.len()).sum();
+            size += values_size;
             let is_first = page.values.is_empty() && page.log.is_empty() && entries.is_empty();
             if size > room && !is_first {
+                // A large value goes first. Otherwise each new write of an earlier writer would take its turn, and drop its pieces.
+                if values_size > room / 2 && live.is_empty() && entries.is_empty() {
+                    let mut from_here = Dots::new();
+                    from_here.insert_run(*writer, run);
+                    return self::page(storage, &from_here, room);
+                }
                 covered.last = counter - 1;
                 break;
             }

@@ -50,11 +50,15 @@ impl<K: Key, V: DeserializeOwned + PartialEq> Entry<K, V> {
     }
 }
 
-pub(super) fn encode<V: Serialize + DeserializeOwned>(value: &V) -> Result<Vec<u8>, Error> {
+pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     ciborium::into_writer(value, &mut bytes).map_err(|why| Error::Unencodable(why.to_string()))?;
     // Otherwise it would replace values that can be read with one that no device can.
-    decode::<V>(&bytes).map_err(Error::Unencodable)?;
+    let read: V = decode(&bytes).map_err(Error::Unencodable)?;
+    // A field that serde skips may differ. Postcard leaves that out too, but has no two values with one encoding.
+    if differ(&read, value) && postcard::to_vec(&read).ok() != postcard::to_vec(value).ok() {
+        return Err(Error::Unencodable("it reads back as another value, as `Some(None)` does".into()));
+    }
     Ok(bytes)
 }
 

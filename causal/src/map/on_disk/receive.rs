@@ -17,7 +17,8 @@ impl<K: Key, V, S: Storage> ReplicatedMap<K, V, S> {
     /// For a sync in both directions, each device pulls.
     ///
     /// # Errors
-    /// Those of `exchange` and of [`Self::receive`]. The next sync from that device resumes, also after a restart.
+    /// Those of `exchange` and of [`Self::receive`]. The next sync from that device resumes, also after a restart. It begins
+    /// again if that device has truncated newer writes from its log, or if a copy of its storage has answered meanwhile.
     pub fn pull<E: From<Error>>(&mut self, mut exchange: impl FnMut(&[u8]) -> Result<Vec<u8>, E>) -> Result<(), E> {
         let mut next = Some(self.request()?);
         while let Some(request) = next {
@@ -143,7 +144,7 @@ impl Receiver<'_> {
         }
         if let Some(transfer) = unfinished {
             let is_overtaken = self.seen.covers(&transfer.known) && self.seen != transfer.known;
-            if !is_overtaken {
+            if !is_overtaken || transfer.partial.is_some() {
                 return Ok(Some(transfer.request()));
             }
             transfer.delete(&mut self.writes)?;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::map::on_disk::entry;
-use crate::map::on_disk::records::{Dots, value_hash};
+use crate::map::on_disk::records::{Dots, Row, value_hash};
 use crate::map::on_disk::writes::Writes;
 use crate::map::writer::take_nonce;
 use crate::map::{Error, Key, Writer};
@@ -70,12 +70,15 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
     }
 
     fn replace(&mut self, key: &[u8], seen: Option<&Dots>, value: Option<Vec<u8>>) -> Result<(), Error> {
-        let mut row = self.writes.row(key)?;
-        let replaced = match seen {
+        let (mut row, lost) = match Row::read(self.writes.storage(), key) {
+            Err(Error::Damaged(_)) if seen.is_none() => (Row::default(), self.writes.remove_damaged_row(key)?),
+            row => (row?, Dots::new()),
+        };
+        let mut replaced = match seen {
             Some(seen) => row.dots().intersection(seen),
             None => row.dots(),
         };
-        if replaced.is_empty() && value.is_none() {
+        if replaced.is_empty() && lost.is_empty() && value.is_none() {
             return Ok(());
         }
 
@@ -85,6 +88,7 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
             let hash = values.fold(0, |hash, (_, value)| hash ^ value_hash(&old, key, value));
             self.writes.discard(&mut row, &old, hash)?;
         }
+        replaced.union(&lost);
         if !replaced.is_empty() {
             self.writes.log(&dot, &replaced)?;
         }

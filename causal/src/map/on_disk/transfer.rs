@@ -39,7 +39,8 @@ pub(super) struct Transfer {
     ranges: Vec<Range>,
     /// Known dots under which the sender has other values.
     again: Dots,
-    partial: Option<Partial>,
+    /// The page of which some pieces have arrived.
+    pub(super) partial: Option<Partial>,
     pages: u64,
 }
 

@@ -119,7 +119,7 @@ fn remove_absent<K, V>(writes: &mut Writes<'_>, dots: &Dots, rows: &BTreeMap<&K,
     writes.remove_values(&dots.minus(&live.into_iter().collect()), &mut |_| ())
 }
 
-fn add<K: Key, V: Serialize + DeserializeOwned>(
+fn add<K: Key, V: Serialize + DeserializeOwned + PartialEq>(
     writes: &mut Writes<'_>,
     seen: &Dots,
     rows: &BTreeMap<&K, &Row<V>>,

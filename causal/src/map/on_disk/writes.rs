@@ -138,12 +138,25 @@ impl<'s> Writes<'s> {
         }
     }
 
-    /// Reads a row for a change. A damaged one counts as lost, so that it holds up no sync and can be replaced.
+    /// Reads a row for another device's change. A damaged one counts as lost, so that it holds up no sync.
     pub(super) fn row(&self, key: &[u8]) -> Result<Row, Error> {
         match Row::read(self.storage(), key) {
             Err(Error::Damaged(_)) => Ok(Row::default()),
             row => row,
         }
+    }
+
+    /// Removes the values of a row that cannot be read, and returns their dots. Only a scan of the whole index finds those.
+    pub(super) fn remove_damaged_row(&mut self, key: &[u8]) -> Result<Dots, Error> {
+        let mut dots = Dots::new();
+        let mut cursor = Cursor::below(&[INDEX]);
+        while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
+            if indexed.key == key {
+                dots.insert(Dot { actor, counter });
+            }
+        }
+        self.remove_values(&dots, &mut |_| ())?;
+        Ok(dots)
     }
 
     pub(super) fn set_row(&mut self, key: &[u8], row: &Row) -> Result<(), Error> {

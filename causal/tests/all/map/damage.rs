@@ -79,6 +79,20 @@ fn changed_row_or_log_entry_holds_up_no_pull_and_no_truncation() {
 }
 
 #[test]
+fn write_over_a_changed_row_replaces_its_value_on_every_device() {
+    let (mut phone, mut laptop) = (filled(3), new::<u32>());
+    pull(&mut laptop, &phone);
+    for id in [b"r000001", b"r000002"] {
+        phone.storage().overwrite(id, Some(b"noise"));
+    }
+    phone.put(key(1), 5).unwrap();
+    phone.remove(key(2)).unwrap();
+    phone.verify().unwrap();
+    pull(&mut laptop, &phone);
+    assert_eq!([laptop.get(&key(1)).unwrap(), laptop.get(&key(2)).unwrap()], [vec![5], vec![]]);
+}
+
+#[test]
 fn storage_with_rows_and_no_header_is_not_taken_for_a_new_one() {
     let disk: Disk = filled(1).into_storage();
     disk.overwrite(b"h", None);

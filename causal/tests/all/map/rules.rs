@@ -62,6 +62,41 @@ fn value_that_cannot_be_read_back_is_refused() {
 }
 
 #[test]
+fn value_that_reads_back_as_another_is_refused_but_a_skipped_field_is_not() {
+    #[expect(clippy::option_option, reason = "CBOR has one null")]
+    #[derive(PartialEq, Serialize, Deserialize)]
+    struct Patch {
+        due: Option<Option<u8>>,
+        #[serde(skip)]
+        is_open: bool,
+    }
+    let mut map = new();
+    assert!(matches!(map.put("k".into(), Patch { due: Some(None), is_open: false }), Err(Error::Unencodable(_))));
+    map.put("k".into(), Patch { due: Some(Some(1)), is_open: true }).unwrap();
+}
+
+#[test]
+fn large_value_arrives_while_both_sides_write_and_the_link_breaks() {
+    for writer in 0..2 {
+        let mut devices = [new::<String>(), new()];
+        devices[writer].put("photo".into(), "p".repeat(3 * MAX_MESSAGE_BYTES)).unwrap();
+        let [one, other] = &mut devices;
+        sync(one, other);
+        let (sender, mut receiver) = (&mut devices[1 - writer], new::<String>());
+        for attempt in 0..5 {
+            let mut next = Some(receiver.request().unwrap());
+            for _ in 0..2 {
+                let Some(request) = next else { break };
+                sender.put("draft".into(), attempt.to_string()).unwrap();
+                next = receiver.receive(&sender.answer(&request).unwrap()).unwrap();
+            }
+            receiver.put("own".into(), attempt.to_string()).unwrap();
+        }
+        assert_eq!(receiver.get("photo").unwrap().len(), 1);
+    }
+}
+
+#[test]
 fn start_and_read_touch_only_the_header_and_the_row() {
     let disk = filled(2_000).storage().backup();
     assert_eq!(open::<u32>(&disk).get(&key(1_234)).unwrap(), [0]);
