@@ -5,13 +5,12 @@
 
 mod timeline;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crdt::{Content, Decimal, Hlc, reading};
+use crdt::{Content, Decimal, Hlc, Tallies, reading};
 use replica::{
-    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, NodeId, OldCell, Read,
-    Write,
+    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, OldCell, Read, Write,
 };
 
 use crate::base::resp::Reply;
@@ -64,8 +63,8 @@ struct Trail<'e> {
     later_increments: usize,
     /// The times of those that are not kept, the latest first.
     undone_times: Vec<Hlc>,
-    /// Those that are not kept and the kept increments, each with its node, the latest first.
-    writes: Vec<(NodeId, &'e OldCell)>,
+    /// The cell before each of those that are not kept and each kept increment, the latest first.
+    cells: Vec<&'e Cell>,
     /// The field after the latest kept write that has changed only its TTL, or `Some(None)` if that is the present one.
     with_kept_ttl: Option<Option<&'e Cell>>,
 }
@@ -73,8 +72,7 @@ struct Trail<'e> {
 fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
     let mut trails = BTreeMap::<_, Trail<'_>>::new();
     for Event { entry, is_kept, .. } in events {
-        for cell in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
-            let OldCell { id, live, added, keeps_value } = cell;
+        for OldCell { id, live, added, keeps_value } in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
             let trail = trails.entry(id).or_default();
             match (is_kept, added) {
                 _ if trail.has_ended => {}
@@ -82,10 +80,10 @@ fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
                 (true, None) => trail.has_ended = true,
                 (true, Some(by)) => {
                     trail.kept_increments.push(by);
-                    trail.writes.push((entry.node, cell));
+                    trail.cells.push(live);
                 }
                 (false, _) => {
-                    trail.writes.push((entry.node, cell));
+                    trail.cells.push(live);
                     trail.before_latest.get_or_insert(live);
                     trail.before_earliest = Some(live);
                     trail.undone_times.push(entry.at);
@@ -113,37 +111,23 @@ impl Trail<'_> {
         values
     }
 
-    /// Returns the sum of the increments that the other side of a netsplit has made before an undone write has set the cell.
+    /// Returns the sum of the increments that the other side of a netsplit has made before the earliest write that is not kept.
     ///
-    /// That write has not seen them, so they are not in the old value, and their entries may be older than the undo looks. But they
-    /// have survived it. So they are the increments that the cell has had since, less those of later entries.
+    /// That write has not seen them, so they are not in the old value, and their entries may be older than the undo looks. But their
+    /// tallies are in the cell, until a later write replaces them. Then they are in its entry.
     fn concurrent_increments(&self, now: &Cell) -> Option<Decimal> {
-        let is_set = |cell: &OldCell| cell.added.is_none() && !cell.keeps_value;
-        let earliest = self.writes.iter().rposition(|(_, cell)| is_set(cell))?;
-        let (setter, later) = (self.writes[earliest].0, &self.writes[..earliest]);
-        let before_later_sets = later.iter().filter(|(_, cell)| is_set(cell)).map(|(_, cell)| &cell.live);
-
-        let mut sum = Decimal::default();
-        let mut counting_nodes = BTreeSet::new();
-        for cell in before_later_sets.chain([now]) {
-            sum = sum.checked_add(reading::tallies(cell).value())?;
-            let tallies = cell.iter().filter(|(_, value)| matches!(value.content, Content::Tally(_)));
-            counting_nodes.extend(tallies.map(|(dot, _)| dot.actor.node));
-        }
-        for (node, cell) in later {
-            // An amount that is no decimal makes no tally.
-            let Some(amount) = cell.added.as_ref().and_then(|it| String::from_utf8_lossy(&it.0).parse().ok()) else {
-                continue;
-            };
-            // A move between slots turns tallies into values, and then the difference means nothing.
-            if !counting_nodes.contains(node) {
-                return None;
+        let (before, earliest_at) = (self.before_earliest?, self.undone_times.last()?);
+        let later_cells = &self.cells[..self.undone_times.len() + self.later_increments];
+        let mut tallies = BTreeMap::new();
+        for (dot, value) in later_cells.iter().copied().chain([now]).flat_map(Cell::iter) {
+            if let Content::Tally(tally) = &value.content
+                && value.at < *earliest_at
+            {
+                tallies.insert(dot, tally);
             }
-            sum = sum.checked_sub(amount)?;
         }
-        // A write has seen all that its own node did before.
-        let may_be_concurrent = counting_nodes.iter().any(|node| *node != setter);
-        (may_be_concurrent && sum != Decimal::default()).then_some(sum)
+        let sum = Tallies::new(tallies, &reading::tallies(before).reset()).value();
+        (sum != Decimal::default()).then_some(sum)
     }
 }
 
