@@ -3,7 +3,7 @@
 use crdt::{Content, reading};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Cell, Dot};
+use crate::id::{Cell, Dot, Entry};
 use crate::model::place::CellKind;
 use crate::vector_clock::Context;
 
@@ -26,6 +26,17 @@ fn common_replies(own: &Cell, theirs: &Cell, merged: &Cell) -> Option<Overlap> {
         let is_counter = cell.iter().any(|(_, entry)| matches!(entry.content, Content::Tally(_)));
         reading::parse_integer(&reading::winner(cell).filter(|_| is_counter)?)
     };
+    // After a SET on one side, the sides have counted from different numbers.
+    let bases = |cell: &Cell| {
+        let bytes = |(_, entry): (_, &Entry)| match &entry.content {
+            Content::Value { bytes, .. } => Some(bytes.clone()),
+            _ => None,
+        };
+        cell.iter().filter_map(bytes).collect::<Vec<_>>()
+    };
+    if bases(own) != bases(theirs) {
+        return None;
+    }
     let (own, theirs, merged) = (number(own)?, number(theirs)?, number(merged)?);
     let (own_added, they_added) = (merged.checked_sub(theirs)?, merged.checked_sub(own)?);
     let direction = own_added.signum();

@@ -189,34 +189,52 @@ fn undo_keeps_the_concurrent_writes_of_the_other_side_and_needs_a_majority() {
     assert_eq!(app.run("MGET k kn"), "good\n15");
 }
 
-/// Each side increments before and after the undone writes of the first, which sets or removes the number.
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn sides_that_count_from_different_numbers_have_given_no_reply_twice() {
+    let cluster = Restartable::start(&[]);
+    let mut sides = [0, 1].map(|at| cluster.nodes[at].client());
+    run_all(&mut sides[0], "SET id:{k}same 10; SET id:{k}set 10");
+    until_synced(&cluster.nodes.each_ref());
+    split(&cluster);
+    run_all(&mut sides[1], "SET id:{k}set 1000");
+    for side in &mut sides {
+        run_all(side, "INCR id:{k}set; INCR id:{k}same");
+    }
+    run_all(&mut sides[1], "DOT.FAULT HEAL");
+    sides[0].until("DOT.REPORT", |report| report.contains("same was incremented on both sides"));
+    let report = sides[0].run("DOT.REPORT");
+    assert!(!report.contains("set was incremented"), "{report}");
+}
+
+/// Each side increments before and after the undone writes of both, which set, remove or increment the number.
 #[test]
 #[ignore = "long: needs an optimized server"]
 fn undo_of_a_set_keeps_every_increment_of_both_sides() {
     // An increment, the writes that are undone, and the read.
-    const PLACES: [(&str, [&str; 2], &str); 2] = [
-        ("INCRBY @ $", ["SET @ 1000", "DEL @"], "GET @"),
-        ("HINCRBY @ f $", ["HSET @ f 1000", "HDEL @ f"], "HGET @ f"),
+    const PLACES: [(&str, [&str; 3], &str); 2] = [
+        ("INCRBY @ $", ["SET @ 1000", "DEL @", "INCRBY @ 100"], "GET @"),
+        ("HINCRBY @ f $", ["HSET @ f 1000", "HDEL @ f", "HINCRBY @ f 100"], "HGET @ f"),
     ];
     let cluster = Restartable::start(&[]);
     let mut sides = [0, 1].map(|at| cluster.nodes[at].client());
     run_all(&mut sides[0], "DOT.BUCKET SET k HISTORY 1d; ACL SETUSER deploy on >secret ~* +@all");
-    let mut deploy = logged_in(&cluster.nodes[0], "deploy");
-    let mut keys = Vec::from_iter((0..24).map(|seed| (format!("k{seed}"), PLACES[seed % 2], 10)));
+    let mut keys = Vec::from_iter((0..96).map(|seed| (format!("k{seed}"), PLACES[seed % 2], 10)));
     for (key, (increment, ..), _) in &keys {
         run_all(&mut sides[0], &increment.replace('@', key).replace('$', "10"));
     }
     until_synced(&cluster.nodes.each_ref());
+    let mut deploys = [0, 1].map(|at| logged_in(&cluster.nodes[at], "deploy"));
     split(&cluster);
     let rng = &mut Rng::with_seed(1);
     for (key, (increment, undone, _), sum) in &mut keys {
         for _ in 0..rng.usize(2..9) {
-            let (writer, amount) = (rng.usize(..3), rng.u32(1..10));
+            let (writer, amount) = (rng.usize(..4), rng.u32(1..10));
             if let Some(side) = sides.get_mut(writer) {
                 run_all(side, &increment.replace('@', key).replace('$', &amount.to_string()));
                 *sum += amount;
             } else {
-                run_all(&mut deploy, &undone[rng.usize(..2)].replace('@', key));
+                run_all(&mut deploys[writer - 2], &undone[rng.usize(..3)].replace('@', key));
             }
         }
     }
