@@ -204,8 +204,12 @@ fn run(task: Task) -> Result<(), Error> {
     }
     match task {
         Task::Serve(options) if options.print_config => {
+            let mut shown = sources::show(&options.in_force);
+            if !options.user_lines.is_empty() {
+                shown += "# The `user` lines of the file are not shown. To keep them, move them to an ACL file, and set aclfile.\n";
+            }
             // Standard output may be closed.
-            let _ = std::io::stdout().write_all(sources::show(&options.in_force).as_bytes());
+            let _ = std::io::stdout().write_all(shown.as_bytes());
             Ok(())
         }
         Task::Serve(options) => serve(*options),

@@ -175,8 +175,7 @@ fn check_ready(server: &ServerOptions) -> Result<(), Error> {
 
 /// A container keeps the password with which it was started, so a probe does not log in. The command is answered during a pause too.
 fn is_ready(server: &ServerOptions) -> Result<bool, Error> {
-    let mut address = server.address()?;
-    address.password = None;
+    let mut address = server.address()?.without_login();
     address.database = None;
     Ok(number(&Client::connect(&address)?.call_line("DOT.READY")?) == 1)
 }

@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixStream;
 
-use crate::support::{Client, Process, Redis, dotted, error_of, in_memory};
+use crate::support::{Client, Process, Redis, dotted, error_of, in_memory, stdout_of};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
@@ -92,6 +92,9 @@ fn user_lines_of_a_redis_conf_apply_or_are_refused() {
     let node = start("user default off\r\nUSER app on >word ~app:* alldbs -@all +get -@search\r\n").unwrap();
     let replies = node.client().run_all("GET app:1; AUTH app word; GET app:1; GET other");
     assert!(replies.starts_with("NOAUTH") && replies.contains("OK; (nil); NOPERM"), "{replies}");
+    let printed = dotted(&["serve", "--config", &file, "--print-config"]);
+    assert!(stdout_of(&printed).contains("`user` lines of the file are not shown"));
+    stdout_of(&dotted(&["status", "--ready", "--user", "app", "--password", "old", "--node", &node.address]));
     for (settings, why) in [
         ("requirepass new\nuser default on nopass ~* &* +@all", "needs no password"),
         ("requirepass new\nuser default on >old ~* &* +@all", "other passwords"),
