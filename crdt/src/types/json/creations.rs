@@ -75,7 +75,7 @@ pub(super) struct Rivals<A> {
     /// For each creation: whether its contents have been edited.
     is_edited: Vec<bool>,
     winner: Option<usize>,
-    /// Whether the winner was chosen while elements waited for their anchors. Those can still change the order of the creations.
+    /// Whether they were judged while elements waited for their anchors. A creation with such elements looks edited.
     is_provisional: bool,
 }
 
@@ -90,8 +90,9 @@ impl<A: Actor> Rivals<A> {
         has_losers.then_some(Self { creations, has_edit, is_edited: Vec::new(), winner: None, is_provisional: false })
     }
 
-    fn is_same_as(&self, other: &Self) -> bool {
-        self.creations == other.creations && self.has_edit == other.has_edit
+    /// Returns whether what was found out about these rivals is still of use for those after a merge.
+    fn holds_for(&self, later: &Self) -> bool {
+        !self.is_provisional && self.creations == later.creations && self.has_edit == later.has_edit
     }
 
     /// Chooses the latest of the edited creations, or else of all. Of equal ones the first shows, so that what was appended
@@ -107,11 +108,6 @@ impl<A: Actor> Rivals<A> {
             self.winner = equal.min_by_key(|(_, other)| other.first().map(|(_, index, _)| *index)).map(|(at, _)| at);
             debug_assert!(self.winner.is_some(), "the latest creation equals itself");
         }
-    }
-
-    /// Returns whether its winner stays after a merge, given which creations are edited now.
-    fn holds_for(&self, is_edited: &[bool]) -> bool {
-        !self.is_provisional && self.is_edited == is_edited
     }
 
     fn losers(&self) -> impl Iterator<Item = (usize, &Creation<A>)> {
@@ -247,7 +243,7 @@ impl<A: Actor> Json<A> {
     fn follow(&self, mut view: TextView<A>, (own, delta, theirs): Merged<'_, A>) -> Option<TextView<A>> {
         let rivals = self.text_rivals()?;
         let is_complete = rivals.creations.iter().all(|creation| own.covers(&creation.dots()));
-        let is_same = is_complete && rivals.is_same_as(&view.rivals) && view.rivals.holds_for(&rivals.is_edited);
+        let is_same = is_complete && view.rivals.holds_for(&rivals) && rivals.is_edited == view.rivals.is_edited;
         delta.fields.text.store().filter(|_| is_same).into_iter().for_each(|it| view.text.join_delta(own, it, theirs));
         is_same.then_some(view)
     }
@@ -255,7 +251,7 @@ impl<A: Actor> Json<A> {
     /// Returns the rivals of the array, and whether they were judged anew.
     fn array_rivals(&self, old: Option<Rivals<A>>, merged: Option<Merged<'_, A>>) -> (Option<Rivals<A>>, bool) {
         let Some(mut rivals) = Rivals::of(&self.fields.atoms, &Atom::Array) else { return (None, false) };
-        let (list, old) = (self.fields.array.or_empty(), old.filter(|old| old.is_same_as(&rivals)));
+        let (list, old) = (self.fields.array.or_empty(), old.filter(|old| old.holds_for(&rivals)));
         let is_edited = |(at, creation): (usize, &Creation<A>)| {
             let dots = creation.dots();
             let owns = |present: &DotSet<A>| creation.offset_of_element(present).is_some();
@@ -273,7 +269,7 @@ impl<A: Actor> Json<A> {
             }
         };
         rivals.is_edited = rivals.creations.iter().enumerate().map(is_edited).collect();
-        if let Some(old) = old.filter(|old| old.holds_for(&rivals.is_edited)) {
+        if let Some(old) = old.filter(|old| old.is_edited == rivals.is_edited) {
             return (Some(old), false);
         }
         rivals.choose(list.has_waiting(), |creation| owned_elements(&list, creation));
