@@ -63,8 +63,8 @@ struct Trail<'e> {
     later_increments: usize,
     /// The times of those that are not kept, the latest first.
     undone_times: Vec<Hlc>,
-    /// The cell before each of those that are not kept and each kept increment, the latest first.
-    cells: Vec<&'e Cell>,
+    /// Those that are not kept and the kept increments, each with the cell before it, the latest first.
+    writes: Vec<(&'e HistoryEntry, &'e Cell)>,
     /// The field after the latest kept write that has changed only its TTL, or `Some(None)` if that is the present one.
     with_kept_ttl: Option<Option<&'e Cell>>,
 }
@@ -80,10 +80,10 @@ fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
                 (true, None) => trail.has_ended = true,
                 (true, Some(by)) => {
                     trail.kept_increments.push(by);
-                    trail.cells.push(live);
+                    trail.writes.push((entry, live));
                 }
                 (false, _) => {
-                    trail.cells.push(live);
+                    trail.writes.push((entry, live));
                     trail.before_latest.get_or_insert(live);
                     trail.before_earliest = Some(live);
                     trail.undone_times.push(entry.at);
@@ -117,11 +117,14 @@ impl Trail<'_> {
     /// tallies are in the cell, until a later write replaces them. Then they are in its entry.
     fn concurrent_increments(&self, now: &Cell) -> Option<Decimal> {
         let (before, earliest_at) = (self.before_earliest?, self.undone_times.last()?);
-        let later_cells = &self.cells[..self.undone_times.len() + self.later_increments];
+        let later = &self.writes[..self.undone_times.len() + self.later_increments];
+        // The clocks of two sides can show the same time. Then the order of the entries says which write is the earlier one.
+        let tied: Vec<_> = later.iter().filter(|(it, _)| it.at == *earliest_at).map(|(it, _)| it.node).collect();
         let mut tallies = BTreeMap::new();
-        for (dot, value) in later_cells.iter().copied().chain([now]).flat_map(Cell::iter) {
+        for (dot, value) in later.iter().map(|(_, cell)| *cell).chain([now]).flat_map(Cell::iter) {
+            let is_earlier = value.at < *earliest_at || (value.at == *earliest_at && !tied.contains(&dot.actor.node));
             if let Content::Tally(tally) = &value.content
-                && value.at < *earliest_at
+                && is_earlier
             {
                 tallies.insert(dot, tally);
             }
