@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::ThreeNodes;
-use crate::support::{Client, Process, in_memory};
+use crate::support::{Client, Process, in_memory, until_synced};
 
 #[test]
 #[ignore = "long: needs an optimized server"]
@@ -28,6 +28,8 @@ fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
     assert_eq!(client.run("EVAL return(redis.call('KEYS','else*')) 0"), "elsewhere");
     assert_eq!(client.run("RENAME a renamed"), "OK");
     assert_eq!(first.client().run("DBSIZE"), "5");
+    // A node that is alone shows a decision only if it has heard of the outcome.
+    until_synced(&[&first, &second]);
     drop((first, second));
     let again = Process::serve(&data.path().join("a"), &["--name", "a"]);
     again.client().until("MGET renamed b to", |said| said.starts_with("2\n3\n"));
