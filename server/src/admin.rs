@@ -29,6 +29,7 @@ pub(crate) struct State {
     /// The address for TLS clients.
     pub(crate) tls_address: Option<SocketAddr>,
     pub(crate) https_address: Option<SocketAddr>,
+    sentinel_address: Option<SocketAddr>,
 }
 
 impl State {
@@ -36,8 +37,9 @@ impl State {
         http_address: Option<SocketAddr>,
         tls_address: Option<SocketAddr>,
         https_address: Option<SocketAddr>,
+        sentinel_address: Option<SocketAddr>,
     ) -> Self {
-        Self { http_address, tls_address, https_address, ..Self::default() }
+        Self { http_address, tls_address, https_address, sentinel_address, ..Self::default() }
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use replica::{Member, NodeId, Operation, PartitionId, View};
 
+use crate::admin::sentinel::roles::Entrance;
 use crate::base::resp::{Reply, parse_integer};
 use crate::cluster::slots::rules::{ONLY_SLOT, keyslot};
 use crate::pipeline::Host;
@@ -76,8 +77,12 @@ fn slot_ranges(node: &Host, session: &Session, view: &View) -> Vec<SlotRange> {
 }
 
 /// Returns the mode that `INFO` and `HELLO` report.
-pub(super) fn mode(node: &Host) -> &'static str {
-    if node.config.announce_cluster.get() > 0 { "cluster" } else { "standalone" }
+pub(super) fn mode(session: &Session, node: &Host) -> &'static str {
+    match node.config.announce_cluster.get() {
+        _ if Entrance::of(&session.client, node).is_sentinel() => "sentinel",
+        0 => "standalone",
+        _ => "cluster",
+    }
 }
 
 /// Forty hexadecimal digits, as clients expect.

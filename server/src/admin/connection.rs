@@ -120,7 +120,7 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> 
         (Reply::copied(b"version"), Reply::copied(crate::pipeline::spec::REDIS_VERSION.as_bytes())),
         (Reply::copied(b"proto"), Reply::Integer(protocol.version())),
         (Reply::copied(b"id"), Reply::Integer(session.id as i64)),
-        (Reply::copied(b"mode"), Reply::bulk(super::cluster::mode(node))),
+        (Reply::copied(b"mode"), Reply::bulk(super::cluster::mode(session, node))),
         (Reply::copied(b"role"), Reply::copied(b"master")),
         (Reply::copied(b"modules"), Reply::Array(Vec::new())),
     ])

@@ -56,9 +56,10 @@ fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> S
     let requests = unknown.into_iter().map(|partition| Request { partition, ..template.clone() }).collect();
     // Every node takes writes, and StackExchange.Redis sends none unless the role here is master. But ioredis leaves a node
     // whose role here is not the one for which it has asked a sentinel. It accepts none.
-    let role = if session.client.has_library("ioredis") { None } else { Some("master") };
+    let mode = super::cluster::mode(session, node);
+    let role = if session.client.has_library("ioredis") || mode == "sentinel" { None } else { Some("master") };
     Step::ask_all(requests, move |answers, node| {
-        Reply::Verbatim(describe(node, &databases(known, &answers), &wanted, role))
+        Reply::Verbatim(describe(node, &databases(known, &answers), &wanted, mode, role))
     })
 }
 
@@ -78,7 +79,13 @@ fn is_wanted(section: &str, wanted: &[String]) -> bool {
     is_default || wanted.iter().any(|name| matches!(name.as_str(), "all" | "everything") || is_section(name))
 }
 
-fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String], role: Option<&str>) -> String {
+fn describe(
+    node: &Host,
+    databases: &BTreeMap<Namespace, KeyCount>,
+    wanted: &[String],
+    mode: &str,
+    role: Option<&str>,
+) -> String {
     let mut text = String::new();
     let mut section = |name: &str, lines: &[(&str, String)]| {
         if !is_wanted(name, wanted) {
@@ -93,7 +100,7 @@ fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
     };
     let if_wanted =
         |name: &str, lines: fn(&Host) -> Lines| if is_wanted(name, wanted) { lines(node) } else { Lines::new() };
-    section("Server", &if_wanted("Server", server));
+    section("Server", &server(node, mode));
     section("Clients", &clients(node));
     section("Memory", &if_wanted("Memory", memory));
     section("Persistence", &if_wanted("Persistence", persistence));
@@ -128,13 +135,13 @@ fn describe(node: &Host, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
 /// The names and values of a section.
 type Lines = Vec<(&'static str, String)>;
 
-fn server(node: &Host) -> Lines {
+fn server(node: &Host, mode: &str) -> Lines {
     let uptime_s = node.started.elapsed().as_secs();
     vec![
         ("redis_version", REDIS_VERSION.to_owned()),
         ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
         ("dotted_commit", env!("BUILD_COMMIT").to_owned()),
-        ("redis_mode", super::cluster::mode(node).to_owned()),
+        ("redis_mode", mode.to_owned()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),

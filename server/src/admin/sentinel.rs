@@ -2,6 +2,8 @@
 //!
 //! Every node answers as a sentinel, and all name the same [master](roles). Any node takes any command, so a client that is at
 //! another one only pays a hop.
+//!
+//! Some clients refuse a sentinel that calls itself a master or a replica. They get a port of their own, `--sentinel-listen`.
 
 pub(crate) mod failover;
 pub(crate) mod roles;
@@ -16,7 +18,7 @@ use replica::NodeId;
 use crate::admin;
 use crate::admin::cluster::id_of;
 use crate::admin::sentinel::failover::Announcements;
-use crate::admin::sentinel::roles::{Entrance, Roles};
+use crate::admin::sentinel::roles::{Entrance, Port, Roles};
 use crate::base::resp::Reply;
 use crate::cluster::ready::Readiness;
 use crate::pipeline::Host;
@@ -27,8 +29,7 @@ use crate::pipeline::step::Step;
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// The ports at which members take TLS clients.
-    tls_ports: Mutex<BTreeMap<NodeId, u16>>,
+    ports: Mutex<BTreeMap<(NodeId, Port), u16>>,
     announcements: Mutex<Announcements>,
 }
 
@@ -56,13 +57,9 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
-    let entrance = Entrance::of(session, node);
-    let roles = Roles::of(entrance, node);
-    let configured = || node.options.sentinel_master.split(',').map(str::trim);
-    let announcements = &admin::state(node).sentinel.announcements;
-    match arguments.len() {
-        2 => configured().for_each(|name| announcements.lock().note_name(name, entrance)),
-        _ => announcements.lock().note_name(&arguments.text(2), entrance),
+    let roles = Roles::of(Entrance::of(&session.client, node), node);
+    if arguments.len() > 2 {
+        admin::state(node).sentinel.announcements.lock().note_name(&arguments.text(2));
     }
     // A node that is not ready may be cut off, or have old data. Its clients then ask the next sentinel.
     let is_ready = Readiness::of(node).is_ready;
@@ -87,7 +84,7 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) 
     let reply = match arguments.keyword(1).as_str() {
         "GET-MASTER-ADDR-BY-NAME" if !is_ready => Reply::NullArray,
         "GET-MASTER-ADDR-BY-NAME" => Reply::array([master.ip().to_string(), master.port().to_string()]),
-        "MASTERS" => Reply::Array(configured().map(describe_master).collect()),
+        "MASTERS" => Reply::Array(master_names(node).map(describe_master).collect()),
         "MASTER" => describe_master(&arguments.text(2)),
         "SENTINELS" => {
             let each = |&(id, address): &(NodeId, SocketAddr)| describe(&id_of(id), id, address, "sentinel", &[]);
@@ -105,6 +102,10 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) 
     reply.into()
 }
 
+fn master_names(node: &Host) -> impl Iterator<Item = &str> {
+    node.options.sentinel_master.split(',').map(str::trim)
+}
+
 fn describe(name: &str, id: NodeId, address: SocketAddr, flags: &str, more: &[(&str, String)]) -> Reply {
     let fields = [
         ("name", name.to_owned()),
@@ -120,7 +121,12 @@ fn describe(name: &str, id: NodeId, address: SocketAddr, flags: &str, more: &[(&
 
 /// Clients check with it that a sentinel has sent them to the right node.
 fn role(_: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
-    let Roles { master: (master_id, master), replicas, .. } = Roles::of(Entrance::of(session, node), node);
+    let entrance = Entrance::of(&session.client, node);
+    if entrance.is_sentinel() {
+        let names = Reply::array(master_names(node).map(str::to_owned));
+        return Reply::Array(vec![Reply::bulk("sentinel"), names]).into();
+    }
+    let Roles { master: (master_id, master), replicas, .. } = Roles::of(entrance, node);
     if master_id == node.id {
         let describe =
             |(_, at): &(NodeId, SocketAddr)| Reply::array([at.ip().to_string(), at.port().to_string(), "0".to_owned()]);

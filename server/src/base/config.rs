@@ -256,6 +256,10 @@ pub struct ServeOptions {
     /// The names under which SENTINEL MASTERS lists the master, separated by commas.
     #[arg(long, default_value = "mymaster", value_name = "NAMES", value_parser = Label)]
     pub sentinel_master: String,
+    /// Also accept clients at this address, as a Sentinel: for those that refuse a Sentinel with data. With TLS if --tls-listen is
+    /// set [default: off].
+    #[arg(long, value_parser = resolved, value_name = "HOST:PORT")]
+    pub sentinel_listen: Option<SocketAddr>,
     /// The node's name in logs, replies and tools [default: the name it was last given, or else its peer address].
     #[arg(long, value_parser = Label)]
     pub name: Option<String>,

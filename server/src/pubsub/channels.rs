@@ -115,9 +115,21 @@ impl PubSub {
 
     /// Delivers a message to this node's subscribers and returns how many received it.
     pub(crate) fn publish(&self, topic: Topic, channel: &[u8], payload: &[u8]) -> usize {
+        self.publish_to(topic, channel, payload, |_| true)
+    }
+
+    /// As [`PubSub::publish`], for the connections whose ids pass a test.
+    pub(crate) fn publish_to(
+        &self,
+        topic: Topic,
+        channel: &[u8],
+        payload: &[u8],
+        is_reader: impl Fn(u64) -> bool,
+    ) -> usize {
         let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload));
         self.with(|tables| {
-            let delivered = tables.subscribers(topic, channel).filter(|(subscriber, pattern)| {
+            let readers = tables.subscribers(topic, channel).filter(|(subscriber, _)| is_reader(subscriber.id));
+            let delivered = readers.filter(|(subscriber, pattern)| {
                 let pattern = pattern.map(Bytes::copy_from_slice);
                 subscriber.send(Kind::Message { topic, pattern, channel: name.clone(), payload: payload.clone() })
             });

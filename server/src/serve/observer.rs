@@ -5,7 +5,7 @@ use std::sync::Arc;
 use replica::{ByteString, Cluster, ClusterAction, Decisions, NodeId, View};
 
 use crate::admin::sentinel::failover::announce_failover;
-use crate::admin::sentinel::roles::apply_tls_ports;
+use crate::admin::sentinel::roles::apply_ports;
 use crate::admin::settings::apply_settings;
 use crate::admin::settings::differences::declare_settings;
 use crate::admin::users::apply_users;
@@ -27,7 +27,7 @@ impl Observer for Host {
     fn on_decisions(&self, decisions: &Decisions) {
         apply_settings(self, decisions);
         apply_users(self, decisions);
-        apply_tls_ports(self, decisions);
+        apply_ports(self, decisions);
         self.buckets.apply(decisions);
         apply_feeds(self, decisions);
         scripts::state(self).functions.apply(decisions);

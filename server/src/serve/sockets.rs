@@ -38,6 +38,7 @@ pub(crate) struct Addresses {
     pub(super) http: Option<SocketAddr>,
     pub(super) https: Option<SocketAddr>,
     pub(crate) sync: Option<SocketAddr>,
+    pub(super) sentinel: Option<SocketAddr>,
     pub(super) advertised_client: SocketAddr,
     pub(super) advertised_peer: SocketAddr,
 }
@@ -52,6 +53,7 @@ impl Sockets {
         let tls = options.tls.tls_listen.map(bind).transpose()?;
         let sync = options.sync.sync_listen.map(bind).transpose()?;
         let https = options.tls.https.map(bind).transpose()?;
+        let sentinel = options.sentinel_listen.map(bind).transpose()?;
         let plain_port = options.has_plain_port().then_some((&plain, false));
         let tls_port = tls.as_ref().filter(|_| options.tls_port.is_some()).map(|listener| (listener, true));
         let mut clients = Vec::new();
@@ -67,10 +69,12 @@ impl Sockets {
             http: http.as_ref().map(address).transpose()?,
             sync: sync.as_ref().map(address).transpose()?,
             https: https.as_ref().map(address).transpose()?,
+            sentinel: sentinel.as_ref().map(address).transpose()?,
             advertised_client,
             advertised_peer,
         };
         clients.extend(options.has_plain_port().then_some((plain, false)));
+        clients.extend(sentinel.map(|listener| (listener, tls.is_some())));
         clients.extend(tls.map(|listener| (listener, true)));
         let mut http =
             Vec::from_iter(http.map(|listener| Listener { listener, uses_tls: false, is_for_devices: false }));

@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 
 use crate::access::Acl;
 use crate::access::tokens::Verifier;
-use crate::admin::sentinel::roles::declare_tls_port;
+use crate::admin::sentinel::roles::declare_ports;
 use crate::admin::settings::change::check_quorum;
 use crate::admin::settings::differences::declare_settings;
 use crate::admin::settings::keep_initial_settings;
@@ -156,7 +156,7 @@ fn assemble(parts: Parts, addresses: Addresses) -> Arc<Host> {
         conflicts: Default::default(),
         history: Default::default(),
         backup: backup::State::new(&storage.options),
-        admin: admin::State::new(addresses.http, addresses.tls, addresses.https),
+        admin: admin::State::new(addresses.http, addresses.tls, addresses.https, addresses.sentinel),
     };
     let handle = |inbox| WorkerHandle { inbox, is_busy: false.into(), large_writes: Default::default() };
     Arc::new_cyclic(|host: &Weak<Host>| {
@@ -197,7 +197,7 @@ pub(super) fn initialize(node: &Arc<Host>) {
     node.config.ignore(node.options.ignored.iter().cloned().chain(schedule));
     node.with_cluster(|cluster, _, out| cluster.start(out));
     node.with_cluster(|cluster, _, out| declare_settings(node, cluster, out));
-    node.with_cluster(|cluster, _, out| declare_tls_port(node, cluster, out));
+    node.with_cluster(|cluster, _, out| declare_ports(node, cluster, out));
     // The first write must keep its history too.
     node.note_releases_of_members();
     // The initial state is not a change, so nothing else would write it.

@@ -370,7 +370,8 @@ fn check_listeners(report: &NodeReport, findings: &mut Findings) {
     let name = &report.name;
     let ip_of = |address: &str| address.parse::<SocketAddr>().map(|address| address.ip());
     let is_open = |address: &str| ip_of(address).is_ok_and(|ip| !ip.to_canonical().is_loopback());
-    let has_open_port = ["listen", "http", "https", "tls-listen"].into_iter().any(|at| is_open(&report.setting(at)));
+    let listeners = ["listen", "http", "https", "tls-listen", "sentinel-listen"];
+    let has_open_port = listeners.into_iter().any(|at| is_open(&report.setting(at)));
     let is_unprotected = report.setting("unprotected") == "true";
     match (has_open_port, requires_password(&report.address), is_unprotected) {
         (false, ..) => findings.ok(format!("{name} accepts local clients only")),

@@ -1,9 +1,10 @@
 //! Tells the Sentinel clients at this node of each change of the master, once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use replica::NodeId;
 
+use crate::admin::sentinel::master_names;
 use crate::admin::sentinel::roles::{Entrance, master_in};
 use crate::cluster::peer::news::Topic;
 use crate::pipeline::Host;
@@ -16,17 +17,17 @@ const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
-    /// The master names that clients have asked for, each with the way by which the last one came.
-    names: BTreeMap<String, Entrance>,
+    /// The master names that clients have asked for.
+    names: BTreeSet<String>,
     /// The master that clients were last told of.
     master: Option<NodeId>,
 }
 
 impl Announcements {
-    pub(super) fn note_name(&mut self, name: &str, entrance: Entrance) {
+    pub(super) fn note_name(&mut self, name: &str) {
         let is_word = name.len() <= MAX_NAME_BYTES && !name.contains(char::is_whitespace);
-        if is_word && (self.names.len() < MAX_NAMES || self.names.contains_key(name)) {
-            self.names.insert(name.to_owned(), entrance);
+        if is_word && self.names.len() < MAX_NAMES {
+            self.names.insert(name.to_owned());
         }
     }
 }
@@ -45,15 +46,20 @@ pub(crate) fn announce_failover(node: &Host) {
     let mut names = announcements.names.clone();
     drop(announcements);
 
-    for name in node.options.sentinel_master.split(',') {
-        names.entry(name.trim().to_owned()).or_default();
+    names.extend(master_names(node).map(str::to_owned));
+    let channels = &pubsub::state(node).channels;
+    let mut subscribers = BTreeMap::<Entrance, BTreeSet<u64>>::new();
+    for client in channels.subscriber_ids(CHANNEL).into_iter().filter_map(|id| node.clients.find(id)) {
+        subscribers.entry(Entrance::of(&client, node)).or_default().insert(client.id);
     }
-    for (name, entrance) in names {
+    for (entrance, ids) in subscribers {
         let address_of = |member| entrance.address_of(member, &view, node);
         let Some(new) = address_of(new).or_else(|| address_of(node.id)) else { continue };
         // Clients use only the new address.
         let old = address_of(old).unwrap_or(new);
-        let message = format!("{name} {} {} {} {}", old.ip(), old.port(), new.ip(), new.port());
-        pubsub::state(node).channels.publish(Topic::Channel, CHANNEL, message.as_bytes());
+        for name in &names {
+            let message = format!("{name} {} {} {} {}", old.ip(), old.port(), new.ip(), new.port());
+            channels.publish_to(Topic::Channel, CHANNEL, message.as_bytes(), |id| ids.contains(&id));
+        }
     }
 }

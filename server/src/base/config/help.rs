@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 9] = [
     ),
     (
         "Redis compatibility",
-        "spread-keys one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel-master notify- \
+        "spread-keys one-slot auto-slots auto-slot-max-bytes cross-slot-transactions announce-cluster sentinel- notify- \
          hll-earlier-hash close-on-noquorum",
     ),
     (

@@ -107,6 +107,7 @@ impl SimulatedNode {
             http: None,
             https: None,
             sync: None,
+            sentinel: None,
             advertised_client: address,
             advertised_peer: address,
         };

@@ -3,9 +3,19 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use redis::Commands as _;
+use redis::sentinel::{SentinelClient, SentinelServerType};
+
 use super::port;
+use crate::device_sync::until;
 use crate::support::{Client, Process, Restartable, chained_nodes, free_address, in_memory, values_of};
 use crate::test_ca::Authority;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+fn index_of(name: &str) -> usize {
+    NAMES.iter().position(|it| *it == name).unwrap()
+}
 
 fn master_at(client: &mut Client) -> String {
     client.run("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace('\n', ":")
@@ -68,19 +78,75 @@ fn all_nodes_name_the_coordinator_and_announce_each_change_once() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn client_with_tls_is_given_the_ports_for_tls() {
+fn client_with_tls_is_given_the_ports_for_tls_also_in_a_failover() {
     let data = tempfile::tempdir().unwrap();
     let authority = Authority::new(data.path());
     authority.certify("own", "localhost");
     let [cert, key] = ["own.pem", "own.key"].map(|file| authority.path(file));
-    let (names, addresses) = (["a", "b"], [free_address(), free_address()]);
-    let nodes = chained_nodes(data.path(), names, |name| {
-        vec!["--tls-listen", &addresses[usize::from(name == "b")], "--tls-cert", &cert, "--tls-key", &key]
+    let [addresses, sentinels] = [(); 2].map(|()| NAMES.map(|_| free_address()));
+    let mut nodes = chained_nodes(data.path(), NAMES, |name| {
+        let [tls, sentinel] = [&addresses, &sentinels].map(|all| &all[index_of(name)]);
+        vec!["--tls-listen", tls, "--sentinel-listen", sentinel, "--tls-cert", &cert, "--tls-key", &key]
     });
     let master = nodes.iter().position(|node| node.address == master_at(&mut nodes[0].client())).unwrap();
-    for address in &addresses {
+    for address in addresses.iter().chain(&sentinels) {
         let mut client = Client::over(authority.connect(address, None).unwrap());
         client.until("SENTINEL GET-MASTER-ADDR-BY-NAME any", |it| it.replace('\n', ":") == addresses[master]);
+    }
+
+    let other = (master + 1) % 3;
+    let mut subscribers = [nodes[other].client(), Client::over(authority.connect(&addresses[other], None).unwrap())];
+    for subscriber in &mut subscribers {
+        subscriber.run("SUBSCRIBE +switch-master");
+    }
+    nodes[master].kill();
+    for (mut subscriber, all) in subscribers.into_iter().zip([nodes.each_ref().map(|it| it.address.clone()), addresses])
+    {
+        let message = subscriber.receive_text();
+        let switch = |new: &String| format!("any {} {new}", all[master]).replace(':', " ");
+        assert!(all.iter().any(|new| message.ends_with(&switch(new))), "{message}");
+    }
+}
+
+#[test]
+fn node_is_a_sentinel_only_at_the_port_for_that() {
+    let address = free_address();
+    let node = in_memory(&["--sentinel-listen", &address, "--requirepass", "secret"]);
+    let [mut sentinel, mut client] = [&address, &node.address].map(|it| Client::connect(it));
+    assert!(sentinel.run("ROLE").contains("NOAUTH"));
+    assert_eq!(sentinel.run_all("AUTH secret; ROLE"), "OK; sentinel\nmymaster");
+    assert_eq!(master_at(&mut sentinel), node.address);
+    assert_eq!(values_of(&sentinel.run("HELLO"), "mode"), ["sentinel"]);
+    assert_eq!(sentinel.info("redis_mode"), "sentinel");
+    assert!(client.run_all("AUTH secret; ROLE").starts_with("OK; master"));
+    assert_eq!(client.info("redis_mode"), "standalone");
+}
+
+#[test]
+#[ignore = "long: waits for a failover"]
+fn redis_rs_writes_to_the_master_and_reads_from_replicas_after_the_coordinator_is_killed() {
+    let data = tempfile::tempdir().unwrap();
+    let sentinels = NAMES.map(|_| free_address());
+    let mut nodes = chained_nodes(data.path(), NAMES, |name| vec!["--sentinel-listen", &sentinels[index_of(name)]]);
+    let mut others: Vec<_> = sentinels[1..].iter().map(|it| it.rsplit(':').next().unwrap()).collect();
+    others.sort_unstable();
+    Client::connect(&sentinels[0]).until("SENTINEL SENTINELS mymaster", |reply| {
+        let mut ports = values_of(reply, "port");
+        ports.sort_unstable();
+        ports == others
+    });
+
+    let [mut master, mut replica] = [SentinelServerType::Master, SentinelServerType::Replica].map(|role| {
+        let urls = Vec::from_iter(sentinels.iter().map(|it| format!("redis://{it}")));
+        SentinelClient::build(urls, "mymaster".to_owned(), None, role).unwrap()
+    });
+    for word in ["before", "after"] {
+        until(|| master.get_connection().and_then(|mut it| it.set::<_, _, ()>("k", word)).is_ok());
+        until(|| replica.get_connection().and_then(|mut it| it.get("k")).is_ok_and(|value: String| value == word));
+        if word == "before" {
+            let address = master_at(&mut nodes[0].client());
+            nodes.iter_mut().find(|node| node.address == address).unwrap().kill();
+        }
     }
 }
 
