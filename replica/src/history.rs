@@ -173,15 +173,26 @@ pub struct OldCell {
     pub live: Cell,
     /// The number that the write has added, if it is an increment.
     pub added: Option<ByteString>,
-    /// Whether the write has changed only the TTL of this field.
-    pub keeps_value: bool,
+    /// The part of it that the write has left as it was.
+    pub untouched: Untouched,
+}
+
+/// The part of a field that a write leaves as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Untouched {
+    /// It replaces the value and its TTL.
+    Nothing,
+    /// It changes only the TTL.
+    Value,
+    /// It changes only the value.
+    Ttl,
 }
 
 impl OldCell {
     /// Creates one that a write has overwritten or removed.
     #[must_use]
     pub fn new(id: CellId, live: Cell) -> Self {
-        Self { id, live, added: None, keeps_value: false }
+        Self { id, live, added: None, untouched: Untouched::Nothing }
     }
 
     /// Returns the read of a key that has only these cells.

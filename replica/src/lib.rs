@@ -139,7 +139,9 @@ pub use failure_detection::HEARTBEAT_MS;
 #[doc(hidden)]
 pub use failure_detection::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
 #[doc(hidden)]
-pub use history::{Cause, HiddenValues, HistoryEntry, HistoryName, HistoryRules, Intent, KeptEntry, OldCell, Section};
+pub use history::{
+    Cause, HiddenValues, HistoryEntry, HistoryName, HistoryRules, Intent, KeptEntry, OldCell, Section, Untouched,
+};
 #[doc(hidden)]
 pub use id::{
     Actor, Author, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, RequestName, SLOTS, Seen,

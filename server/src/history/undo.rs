@@ -4,19 +4,22 @@
 //! since, and those that were concurrent with a write that is taken back. If only increments are taken back, they are subtracted.
 
 mod timeline;
+mod ttls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crdt::{Content, Decimal, Hlc, Tallies, reading};
 use replica::{
-    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, OldCell, Read, Write,
+    ByteString, Cause, Cell, CellId, CellKind, CellState, Failure, HistoryEntry, Intent, Keys, OldCell, Read,
+    Untouched, Write,
 };
 
 use crate::base::resp::Reply;
 use crate::history::documents::{Versions, edit_to, has_document_cells, is_document_cell, revert, value_in};
 use crate::history::restore::{put_cells, remove_cell, set_expiry, values_of};
 use crate::history::undo::timeline::Event;
+use crate::history::undo::ttls::{FieldTtl, expiry_without_undone};
 use crate::pipeline::Host;
 use crate::pipeline::arguments::Arguments;
 use crate::pipeline::error::{Done, Refused};
@@ -40,8 +43,7 @@ pub(super) fn undo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     }
     let (intent, cause) = if choice.is_of_undos { (Intent::Redo, Cause::Redo) } else { (Intent::Undo, Cause::Undo) };
     // A failure must not leave a part of the undo without its marker.
-    let events = timeline.since_last_replacement();
-    keys.with_intent(intent, |keys| apply(key, events, keys, node)).map_err(Refused::Abort)?;
+    keys.with_intent(intent, |keys| apply(key, &timeline, keys, node)).map_err(Refused::Abort)?;
     let expiry_ms = keys.expiry_ms(key)?;
     let marker = HistoryEntry { taken_back: timeline.taken_back, expiry_ms, ..keys.new_history_entry(cause) };
     keys.add_to_history(key, marker).map_err(Refused::Abort)?;
@@ -65,18 +67,18 @@ struct Trail<'e> {
     undone_times: Vec<Hlc>,
     /// Those that are not kept and the kept increments, each with the cell before it, the latest first.
     writes: Vec<(&'e HistoryEntry, &'e Cell)>,
-    /// The field after the latest kept write that has changed only its TTL, or `Some(None)` if that is the present one.
-    with_kept_ttl: Option<Option<&'e Cell>>,
+    field_ttl: FieldTtl<'e>,
 }
 
 fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
     let mut trails = BTreeMap::<_, Trail<'_>>::new();
     for Event { entry, is_kept, .. } in events {
-        for OldCell { id, live, added, keeps_value } in entry.cells.iter().filter(|cell| !is_document_cell(&cell.id)) {
+        for old @ OldCell { id, live, added, untouched } in entry.cells.iter().filter(|it| !is_document_cell(&it.id)) {
             let trail = trails.entry(id).or_default();
+            trail.field_ttl.go_back(old, entry.at, *is_kept);
             match (is_kept, added) {
                 _ if trail.has_ended => {}
-                (true, None) if *keeps_value => _ = trail.with_kept_ttl.get_or_insert(trail.before_earliest),
+                (true, None) if *untouched == Untouched::Value => {}
                 (true, None) => trail.has_ended = true,
                 (true, Some(by)) => {
                     trail.kept_increments.push(by);
@@ -134,43 +136,29 @@ impl Trail<'_> {
     }
 }
 
-/// Returns the key's expiry time without the writes that are not kept, given the present one.
-fn expiry_without_undone(events: &[Event], now_ms: Option<u64>) -> Option<u64> {
-    let (mut result, mut after) = (now_ms, now_ms);
-    for Event { entry, is_kept, .. } in
-        events.iter().filter(|event| event.is_kept || event.entry.cause != Cause::Expiry)
-    {
-        // A key also loses its TTL with its last element.
-        let changes_ttl = entry.sets_ttl || entry.expiry_ms != after;
-        match (changes_ttl, is_kept) {
-            (true, true) => break,
-            // The entry of a flush knows nothing of this key.
-            (true, false) if entry.cells.is_empty() && entry.is_whole => continue,
-            (true, false) => result = entry.expiry_ms,
-            (false, _) => {}
-        }
-        after = entry.expiry_ms;
-    }
-    result
-}
-
-fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> Result<(), Failure> {
-    let expiry_now_ms = keys.expiry_ms(key)?;
-    let mut expiry_ms = expiry_without_undone(events, expiry_now_ms);
+fn apply(key: &[u8], timeline: &Timeline, keys: &mut Keys<'_, '_>, node: &Host) -> Result<(), Failure> {
+    let mut expiry_ms = expiry_without_undone(&timeline.events, keys.expiry_ms(key)?);
     let passed_ms = expiry_ms.take_if(|at_ms| *at_ms <= keys.now_ms());
     if let Some(passed_ms) = passed_ms {
         // The key would have expired. Only what was written after that can stay.
-        if !events.iter().any(|it| it.is_kept && it.entry.cause == Cause::Write && it.entry.at.millis() >= passed_ms) {
+        let is_later = |it: &Event| it.is_kept && it.entry.cause == Cause::Write && it.entry.at.millis() >= passed_ms;
+        if !timeline.events.iter().any(is_later) {
             return keys.write(key, &Write::RemoveKey).map(drop);
         }
-        expiry_ms = expiry_now_ms;
     }
 
+    let events = timeline.since_last_replacement();
     let mut restored = Vec::new();
     let mut increments = Vec::new();
     let mut concurrent_increments = Vec::new();
     let mut kept_ttls = Vec::new();
     for (id, trail) in trails(events) {
+        let kept_ttl = if trail.field_ttl.is_apart_from_value() {
+            Some(trail.field_ttl.expiry_ms(&keys.stored_cell(key, id)?.live))
+        } else {
+            None
+        };
+        kept_ttls.extend(kept_ttl.map(|at_ms| (id, at_ms)));
         let Some(before) = trail.before_earliest else { continue };
         if !trail.was_set && (reading::is_present(before) || !trail.kept_increments.is_empty()) {
             increments.push((id, trail.undone_increments, Sign::Minus));
@@ -179,13 +167,11 @@ fn apply(key: &[u8], events: &[Event], keys: &mut Keys<'_, '_>, node: &Host) -> 
         let now = keys.stored_cell(key, id)?;
         concurrent_increments.extend(trail.concurrent_increments(&now.live).map(|sum| (id, sum)));
         let concurrent = trail.concurrent_values(&now.live);
-        let state_of = |live: &Cell| CellState { live: live.clone(), ..CellState::default() };
-        let old = state_of(if concurrent.is_empty() { before } else { &concurrent });
+        let old =
+            CellState { live: if concurrent.is_empty() { before.clone() } else { concurrent }, ..CellState::default() };
         let expiry_of = |cell: &CellState| if id.kind == CellKind::Field { cell.field_deadline_ms(0) } else { None };
-        let kept_ttl = trail.with_kept_ttl.map(|live| expiry_of(&state_of(live.unwrap_or(&now.live))));
         let has_expired = [expiry_of(&old), kept_ttl.flatten()].iter().flatten().any(|at_ms| *at_ms <= keys.now_ms());
         let is_present = reading::is_present(&old.live) && !has_expired;
-        kept_ttls.extend(kept_ttl.filter(|_| is_present).map(|at_ms| (id, at_ms)));
         let is_same = values_of(&old.live) == values_of(&now.live) && expiry_of(&old) == expiry_of(&now);
         match (is_present, reading::is_present(&now.live)) {
             // Removing a string as a whole key takes a third of the time.

@@ -276,11 +276,17 @@ fn hsetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Host>) 
     }
     hash.events.extend((!existed).then_some("new").into_iter().chain(["hset"]));
     for ((name, value), before) in names.iter().zip(arguments.skip(at + 3).step_by(2)).zip(before) {
-        hash.keys.apply(hash.key, &Write::Put(CellKind::Field, vec![(ByteString::from(*name), value.into())]))?;
-        match before.flatten().filter(|_| options.keeps_ttl) {
-            Some(kept_ms) => hash.keys.expire_field(hash.key, name, Some(kept_ms))?,
-            None if options.expires_at_ms.is_some() => drop(hash.expire(name, options.expires_at_ms)?),
-            None => {}
+        let put = Write::Put(CellKind::Field, vec![(ByteString::from(*name), value.into())]);
+        if options.keeps_ttl {
+            hash.keys.keeping_ttl(|keys| {
+                keys.apply(hash.key, &put)?;
+                before.flatten().map_or(Ok(()), |kept_ms| keys.expire_field(hash.key, name, Some(kept_ms)))
+            })?;
+            continue;
+        }
+        hash.keys.apply(hash.key, &put)?;
+        if options.expires_at_ms.is_some() {
+            hash.expire(name, options.expires_at_ms)?;
         }
     }
     hash.finish(Reply::Integer(1))

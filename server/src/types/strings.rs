@@ -265,8 +265,11 @@ impl SetOptions {
     }
 
     fn set(&self, keys: &mut Keys<'_, '_>, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Result<(), Refused> {
-        let kept_ms = if self.keeps_ttl { expiry_of(keys, key)? } else { None };
-        match expiry_ms.or(kept_ms) {
+        if self.keeps_ttl {
+            let kept_ms = expiry_of(keys, key)?;
+            return Ok(keys.keeping_ttl(|keys| keys.set(key, value, kept_ms))?);
+        }
+        match expiry_ms {
             Some(at_ms) if at_ms <= keys.now_ms() => Ok(keys.apply(key, &Write::RemoveKey).map(drop)?),
             expiry_ms => Ok(keys.set(key, value, expiry_ms)?),
         }

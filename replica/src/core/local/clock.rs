@@ -75,6 +75,7 @@ impl Local {
             expiry_sweep: None,
             term: None,
             intent: Intent::Write,
+            keeps_ttl: false,
             author: None,
         }
     }

@@ -8,6 +8,7 @@ use crdt::rules::{Label, number};
 use crdt::{Content, Hlc};
 
 use crate::error::StoreError;
+use crate::history::Untouched;
 use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
@@ -154,11 +155,12 @@ impl Partition {
         let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]).collect();
         self.record_reference(&open.key, cell.id.kind, &cell.id.name);
         let seen = dots_where(&cell.state.live, is_ttl);
-        let is_untouched = |logged: &LoggedWrite| logged.cells.get(&cell.id).is_none_or(|old| old.keeps_value);
+        let is_untouched =
+            |logged: &LoggedWrite| logged.cells.get(&cell.id).is_none_or(|old| old.untouched == Untouched::Value);
         let untouched = open.logged.as_deref().is_some_and(is_untouched).then(|| cell.id.clone());
         self.put_field_labels(txn, open, cell, (labels, seen), pending);
         if let Some(old) = untouched.and_then(|id| open.logged.as_mut()?.cells.get_mut(&id)) {
-            old.keeps_value = true;
+            old.untouched = Untouched::Value;
         }
     }
 

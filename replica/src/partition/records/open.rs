@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::digest::hash_of;
-use crate::history::{HistoryEntry, Intent, OldCell};
+use crate::history::{HistoryEntry, Intent, OldCell, Untouched};
 use crate::model::place::{CellId, CellKind};
 use crate::partition::indexes::ranks::SortKey;
 use crate::partition::records::large_value::LargeValue;
@@ -60,7 +60,7 @@ impl OpenKey {
         let logged = self.logged.as_mut().filter(|_| cell.id.kind != CellKind::Deadline)?;
         let old = || OldCell::new(cell.id.clone(), cell.state.live.clone());
         let old = logged.cells.entry(cell.id.clone()).or_insert_with(old);
-        old.keeps_value = false;
+        old.untouched = Untouched::Nothing;
         Some(old)
     }
 

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use crdt::{Content, Hlc, reading};
 
 use crate::error::StoreError;
-use crate::history::{Cause, HiddenValues, HistoryEntry, HistoryName, HistoryRules, Intent, OldCell, Section};
+use crate::history::{
+    Cause, HiddenValues, HistoryEntry, HistoryName, HistoryRules, Intent, OldCell, Section, Untouched,
+};
 use crate::id::{Actor, Cell, Entry};
 use crate::model::feed::{self, HISTORY};
 use crate::model::namespace::Namespace;
@@ -109,8 +111,13 @@ impl Partition {
     #[inline]
     pub(in crate::partition) fn end_history(&self, open: &mut OpenKey, expiry_ms: Option<u64>, env: &WriteEnv) {
         let Some(logged) = open.logged.take() else { return };
-        let LoggedWrite { cells, is_whole, sets_ttl } = *logged;
+        let LoggedWrite { mut cells, is_whole, mut sets_ttl } = *logged;
         let cause = Cause::of_write(open.intent);
+        if env.keeps_ttl && cause != Cause::Expiry {
+            sets_ttl = false;
+            cells.retain(|_, cell| cell.untouched != Untouched::Value);
+            cells.values_mut().filter(|_| !is_whole).for_each(|cell| cell.untouched = Untouched::Ttl);
+        }
         // A removal that finds nothing is kept too. An undo must not bring back what a later command has meant to remove.
         if !cells.is_empty() || ((is_whole || sets_ttl) && cause != Cause::Expiry) {
             let cells = cells.into_values().collect();

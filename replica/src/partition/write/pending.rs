@@ -47,6 +47,8 @@ pub(crate) struct WriteEnv {
     /// The term with which its values are labelled.
     pub(crate) term: Option<NonZeroU64>,
     pub(crate) intent: Intent,
+    /// See [`Keys::keeping_ttl`](crate::Keys::keeping_ttl).
+    pub(crate) keeps_ttl: bool,
     pub(crate) author: Author,
 }
 
@@ -60,6 +62,7 @@ impl WriteEnv {
         expiry_sweep: None,
         term: None,
         intent: Intent::Upkeep,
+        keeps_ttl: false,
         author: None,
     };
 }

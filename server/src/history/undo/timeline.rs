@@ -7,7 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
 
-use replica::{Author, Cause, CellKind, HistoryEntry, HistoryName, KeptEntry, Keys, Namespace, Section, StoreError};
+use replica::{
+    Author, Cause, CellKind, HistoryEntry, HistoryName, KeptEntry, Keys, Namespace, Section, StoreError, Untouched,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::access::author_of;
@@ -191,7 +193,8 @@ impl Timeline {
             let mut cells = entry.cells.iter().filter(|cell| !matches!(cell.id.kind, CellKind::Note | CellKind::Entry));
             if *is_kept {
                 is_whole_replaced |= entry.is_whole;
-                replaced.extend(cells.filter(|cell| cell.added.is_none() && !cell.keeps_value).map(|cell| &cell.id));
+                let set = cells.filter(|cell| cell.added.is_none() && cell.untouched != Untouched::Value);
+                replaced.extend(set.map(|cell| &cell.id));
                 return false;
             }
             *is_chosen

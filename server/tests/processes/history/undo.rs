@@ -12,16 +12,16 @@ use crate::support::{Client, Process, dotted, error_of, in_memory, logged_in, st
 const TYPES: [(&str, &str, &str, &str); 10] = [
     (
         "s",
-        "SET s v$; SET s v$ PXAT 9$00000000000; DEL s",
+        "SET s v$; SET s v$ PXAT 9$00000000000; SET s v$ KEEPTTL; DEL s",
         "APPEND s x; PERSIST s; GETDEL s; COPY t s REPLACE; SETRANGE s 2 y",
         "GET s",
     ),
-    ("t", "SET t v$", "PEXPIREAT t 9$00000000000; PEXPIREAT t 1; SETNX t v", "GET t"),
+    ("t", "SET t v$; MSETEX 1 t v$ KEEPTTL", "PEXPIREAT t 9$00000000000; PEXPIREAT t 1; SETNX t v", "GET t"),
     ("n", "INCRBY n $; INCRBY n -$; SET n $; DEL n", "INCR n", "GET n"),
     ("e", "SADD e %; SREM e %; SADD e % %; DEL e", "SPOP e; SINTERSTORE e e none", "SORT e ALPHA"),
     (
         "h",
-        "HSET h % $; HDEL h %; HINCRBY h % $; DEL h",
+        "HSET h % $; HDEL h %; HINCRBY h % $; HSETEX h KEEPTTL FIELDS 1 % $; HSETEX h PXAT 9$00000000000 FIELDS 1 % $; DEL h",
         "HSETNX h % 1; HPEXPIREAT h 9$00000000000 FIELDS 1 %",
         "HMGET h p q r",
     ),

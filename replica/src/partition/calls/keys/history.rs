@@ -33,6 +33,14 @@ impl Keys<'_, '_> {
         result
     }
 
+    /// Makes writes that replace a value and then give it its old TTL again. To the history, they have left the TTL alone.
+    pub fn keeping_ttl<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
+        self.pending_write.env.keeps_ttl = true;
+        let result = write(self);
+        self.pending_write.env.keeps_ttl = false;
+        result
+    }
+
     /// Returns entries of a key in a section, the latest first. `select` gets those that are taken so far and the name of the next,
     /// and says whether to take that.
     ///

@@ -17,7 +17,7 @@ impl PlainWrite<'_, '_> {
         write: &'r Write,
     ) -> Result<(Applied, Option<Cow<'r, Write>>), Failure> {
         let left = (Applied::default(), Some(Cow::Borrowed(write)));
-        if !self.is_replaceable() {
+        if !self.is_replaceable() || self.pending.env.keeps_ttl {
             return Ok(left);
         }
         let cause = Cause::of_write(self.pending.env.intent);

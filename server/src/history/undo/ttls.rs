@@ -1,0 +1,69 @@
+//! The TTLs that a key and its fields would have without the writes that an undo takes back.
+//!
+//! A write can change a value and leave its TTL, or the reverse, so each is followed back by itself.
+
+use crdt::Hlc;
+use replica::{Cause, Cell, CellState, OldCell, Untouched};
+
+use crate::history::undo::timeline::Event;
+
+/// Returns the key's expiry time without the writes that are not kept, given the present one.
+pub(super) fn expiry_without_undone(events: &[Event], now_ms: Option<u64>) -> Option<u64> {
+    let (mut result, mut after) = (now_ms, now_ms);
+    for Event { entry, is_kept, .. } in
+        events.iter().filter(|event| event.is_kept || event.entry.cause != Cause::Expiry)
+    {
+        // A key also loses its TTL with its last element.
+        let changes_ttl = entry.sets_ttl || entry.expiry_ms != after;
+        match (changes_ttl, is_kept) {
+            (true, true) => break,
+            // The entry of a flush knows nothing of this key.
+            (true, false) if entry.cells.is_empty() && entry.is_whole => continue,
+            (true, false) => result = entry.expiry_ms,
+            (false, _) => {}
+        }
+        after = entry.expiry_ms;
+    }
+    result
+}
+
+/// The writes of one field, from the latest back to the last kept one that has set its TTL.
+#[derive(Default)]
+pub(super) struct FieldTtl<'e> {
+    has_ended: bool,
+    /// The field before the earliest of those that are not kept.
+    before_earliest: Option<&'e Cell>,
+    /// Whether a kept one has changed only the value or only the TTL.
+    has_partial_write: bool,
+    /// Whether any write of the field is not kept, also an earlier one.
+    has_undone_write: bool,
+    /// The time of the latest kept one that has set the value.
+    set_ms: u64,
+}
+
+impl<'e> FieldTtl<'e> {
+    /// Adds the next earlier write.
+    pub(super) fn go_back(&mut self, old: &'e OldCell, at: Hlc, is_kept: bool) {
+        self.has_undone_write |= !is_kept;
+        match old.untouched {
+            _ if self.has_ended => {}
+            _ if !is_kept => self.before_earliest = Some(&old.live),
+            // An increment leaves the TTL alone.
+            Untouched::Nothing => self.has_ended = old.added.is_none(),
+            Untouched::Value => (self.has_partial_write, self.has_ended) = (true, true),
+            Untouched::Ttl => (self.has_partial_write, self.set_ms) = (true, self.set_ms.max(at.millis())),
+        }
+    }
+
+    /// Returns whether the field may need another TTL than the one that comes with its value.
+    pub(super) fn is_apart_from_value(&self) -> bool {
+        self.has_partial_write && self.has_undone_write
+    }
+
+    /// Returns its expiry time, given the present field.
+    pub(super) fn expiry_ms(&self, now: &Cell) -> Option<u64> {
+        let field = CellState { live: self.before_earliest.unwrap_or(now).clone(), ..CellState::default() };
+        // A write that would have found the field expired has no TTL to keep.
+        field.field_deadline_ms(0).filter(|at_ms| *at_ms > self.set_ms)
+    }
+}
