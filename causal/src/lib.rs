@@ -1,6 +1,6 @@
 //! Causality tracking for replicated data: dots, version vectors, causal contexts and DVV sets.
 //!
-//! To sync the data of an offline app, start with [`ReplicatedMap`]. The other types are its parts, for designs of your own.
+//! To sync the data of an offline app, start with `ReplicatedMap`. The other types are its parts, for designs of your own.
 //!
 //! # Overview
 //!
@@ -49,8 +49,8 @@
 //! Operations are named as in the papers: `sync`, `context` (the papers' *join*), `discard`, `event`, `update`.
 //!
 //! `no_std` with `alloc`; no heap allocation for up to four actors without gaps and one sibling. Features: `token`
-//! (default), `hmac` (sealed tokens), `serde`, `uuid`, `std` (random actors, and a lease in a file), `storage` (a map on
-//! your own storage), `sqlite` (that storage for SQLite).
+//! (default), `hmac` (sealed tokens), `serde` (also `ReplicatedMap`), `uuid`, `std` (random actors, and a lease in a file),
+//! `sqlite` (the storage of a map in SQLite).
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -77,6 +77,7 @@ mod file_lease;
 mod hlc;
 mod incarnation;
 mod interval_set;
+#[cfg(feature = "serde")]
 pub mod map;
 mod minter;
 mod node_clock;
@@ -106,6 +107,7 @@ pub use file_lease::FileLease;
 pub use hlc::{FarFuture, Hlc, HybridClock};
 pub use incarnation::Incarnation;
 pub use interval_set::{IntervalSet, Run};
+#[cfg(feature = "serde")]
 pub use map::ReplicatedMap;
 pub use minter::{Lease, Leased, MintError, Minter, NoSuccessor, Once};
 pub use node_clock::{NodeClock, Stripped};

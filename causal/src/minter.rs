@@ -24,7 +24,7 @@ use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 /// With the `std` feature, `FileLease` is one.
 ///
 /// A lease in the app's database is restored with its backups, and then mints used dots again. Open it with
-/// [`Minter::open_anew`], or use a [`ReplicatedMap`](crate::ReplicatedMap), which needs no lease.
+/// [`Minter::open_anew`], or use a `ReplicatedMap`, which needs no lease.
 pub trait Lease<A> {
     /// The storage error.
     type Error;

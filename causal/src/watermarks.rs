@@ -59,13 +59,6 @@ impl<M: Ord, A: Actor> Watermarks<M, A> {
         self.known.keys()
     }
 
-    /// Removes dots from the clocks of all members.
-    pub(crate) fn forget(&mut self, dots: &CausalContext<A>) {
-        for known in self.known.values_mut() {
-            *known = known.minus(dots);
-        }
-    }
-
     /// Records a member's clock, and returns `false` if `member` is not in the group. Clocks are merged, so a stale
     /// report is harmless.
     pub fn advance(&mut self, member: &M, clock: &NodeClock<A>) -> bool {

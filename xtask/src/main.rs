@@ -78,7 +78,7 @@ fn lint_source() -> Outcome {
 
 /// The features that an app may choose alone. The workspace is always built with all of them.
 const FEATURES: [(&str, &[&str]); 3] = [
-    ("causal", &["serde", "std", "uuid", "token", "hmac", "storage", "sqlite"]),
+    ("causal", &["serde", "std", "uuid", "token", "hmac", "sqlite"]),
     ("crdt", &["json", "hub", "laws", "serde", "serde-values", "token", "uuid"]),
     ("laws", &["quickcheck"]),
 ];

@@ -6,23 +6,29 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use crate::map::writer::{self, Writer};
 use crate::{ActorId, CausalContext, Dot};
 
 /// Tells a peer which changes a device has. Its size depends on the number of devices, and on the starts that a peer has missed.
 ///
 /// The default is the clock of a new device. The changes for it have all rows, and any device can receive them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clock {
     folds: Vec<Fold>,
     /// The dots outside the folds.
     recent: CausalContext<Writer>,
 }
 
-/// The dots of one device's starts before a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+impl Default for Clock {
+    fn default() -> Self {
+        Self::fold(&CausalContext::new(), &Boundaries::new()).marked(0)
+    }
+}
+
+/// The dots of one device's starts before a number. One before 0 has no dots, and is the mark of [`Clock::marked`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fold {
     device: ActorId,
     before: u64,
@@ -77,17 +83,30 @@ impl Clock {
         Self { folds, recent: dots.minus(&old) }
     }
 
+    /// Marks the clock of a device that takes values as they were written, which 0.6.0 does not. That release ignores the mark.
+    ///
+    /// `values_hash` is that of the device's values without their keys, or 0 if it does not know that.
+    pub(super) fn marked(mut self, values_hash: u64) -> Self {
+        self.folds.insert(0, Fold { device: ActorId(0), before: 0, hash: values_hash });
+        self
+    }
+
+    /// Returns the hash of a marked clock.
+    pub(super) fn mark(&self) -> Option<u64> {
+        self.folds.first().filter(|fold| fold.before == 0).map(|fold| fold.hash)
+    }
+
     /// Iterates over the devices that have a fold.
-    #[cfg(feature = "storage")]
     pub(super) fn folded_devices(&self) -> impl Iterator<Item = ActorId> {
         self.folds.iter().map(|fold| fold.device)
     }
 
     pub(super) fn unfold(&self, own: &CausalContext<Writer>) -> Unfolded {
-        let mut boundaries: Boundaries = self.folds.iter().map(|fold| (fold.device, fold.before)).collect();
+        let folds = &self.folds[usize::from(self.mark().is_some())..];
+        let mut boundaries: Boundaries = folds.iter().map(|fold| (fold.device, fold.before)).collect();
         let own_hashes = hashes(&before(&boundaries, own));
         let mut is_exact = true;
-        for fold in &self.folds {
+        for fold in folds {
             // One side is new or restored, or has writes of a copy that the other lacks.
             if own_hashes.get(&fold.device) != Some(&fold.hash) {
                 boundaries.remove(&fold.device);

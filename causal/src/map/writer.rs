@@ -3,12 +3,13 @@
 use alloc::vec::Vec;
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::codec::put_varint;
 use crate::{ActorBytes, ActorId, DecodeError, Dot, Reader};
 
 /// One start of a device that has written. Writers sort by device, and then by start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Writer {
     pub(super) device: ActorId,
     /// One more than that of any writer of the device that it has seen.

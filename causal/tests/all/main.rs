@@ -2,10 +2,8 @@
 
 #[cfg(all(feature = "serde", feature = "uuid", feature = "hmac"))]
 mod formats;
-#[cfg(feature = "storage")]
-mod map;
 #[cfg(feature = "serde")]
-mod map_in_memory;
+mod map;
 #[cfg(feature = "token")]
 mod models;
 #[cfg(feature = "sqlite")]

@@ -1,7 +1,8 @@
-//! `ReplicatedMap` on disk, and the devices that its tests share.
+//! `ReplicatedMap`, and the devices that its tests share.
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 mod damage;
+mod in_memory;
 mod random;
 mod rules;
 #[cfg(feature = "sqlite")]
@@ -12,12 +13,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use causal::map::{Error, MAX_MESSAGE_BYTES, MemoryStorage, Record, Storage, StorageError};
+use causal::map::{Batch, Error, MAX_MESSAGE_BYTES, MemoryStorage, Record, Storage, StorageError};
 use causal::{ActorId, ReplicatedMap};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 type Map<V> = ReplicatedMap<String, V, Disk>;
+
+type InMemory<V> = ReplicatedMap<String, V>;
 
 trait Value: Serialize + DeserializeOwned + PartialEq {}
 impl<V: Serialize + DeserializeOwned + PartialEq> Value for V {}
@@ -122,6 +125,41 @@ fn nonce() -> ActorId {
 
 fn open<V: Value>(disk: &Disk) -> Map<V> {
     Map::open_in_with(nonce(), disk.clone(), "cards").unwrap()
+}
+
+/// Stores a batch as an app does, in JSON: the header under `H`, and each row under `R` and its key.
+fn save<V: Value>(disk: &mut Disk, batch: &Batch<'_, String, V>) -> Result<(), Error> {
+    let mut write = || {
+        disk.set(b"H", Some(&serde_json::to_vec(batch.header())?))?;
+        for (key, row) in batch.rows() {
+            disk.set(format!("R{key}").as_bytes(), row.map(serde_json::to_vec).transpose()?.as_deref())?;
+        }
+        disk.commit()
+    };
+    let outcome = write();
+    disk.rollback();
+    outcome.map_err(Error::Storage)
+}
+
+fn try_load<V: Value>(disk: &Disk) -> Result<InMemory<V>, Error> {
+    let header = disk.get(b"H").unwrap().map(|bytes| serde_json::from_slice(&bytes).unwrap());
+    let rows = disk.scan(b"R", b"S", usize::MAX).unwrap().into_iter();
+    let rows =
+        rows.map(|(id, row)| (String::from_utf8(id[1..].to_vec()).unwrap(), serde_json::from_slice(&row).unwrap()));
+    InMemory::open_with(nonce(), header, rows)
+}
+
+fn load<V: Value>(disk: &Disk) -> InMemory<V> {
+    try_load(disk).unwrap()
+}
+
+fn bytes(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_vec(value).unwrap()
+}
+
+/// Returns a message as its receiver decodes it, who may have another type of value.
+fn sent<T: DeserializeOwned>(message: &impl Serialize) -> T {
+    postcard::from_bytes(&bytes(message)).unwrap()
 }
 
 fn new<V: Value>() -> Map<V> {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::map::on_disk::records::{BLOCKS, Cursor, Header, damaged};
+use crate::map::records::{BLOCKS, Cursor, Dots, Header, damaged};
 use crate::map::{Error, Storage, Writer, writer};
 use crate::{Dot, MAX_COUNTER, Run};
 
@@ -60,6 +60,12 @@ impl Block {
     pub(super) fn bit(dot: &Dot<Writer>) -> u128 {
         1 << (dot.counter % DOTS)
     }
+}
+
+/// Returns all dots that have a value.
+pub(super) fn live_dots(storage: &dyn Storage, header: &Header) -> Result<Dots, Error> {
+    let all = summarize(storage, header, &[(Range::default(), usize::MAX)])?;
+    Ok(all.into_iter().flat_map(|summary| summary.blocks).flat_map(|(id, block)| id.dots(block.live)).collect())
 }
 
 /// The blocks whose positions begin with the same `depth` hexadecimal digits as `first`. The default has all blocks.

@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The key of a map on disk. Keys are equal if their bytes are, and sort as those do.
+/// The key of a map in a storage. Keys are equal if their bytes are, and sort as those do.
 pub trait Key {
     /// Returns the key's bytes. They are stored and sent, so they must never change.
     fn to_bytes(&self) -> Cow<'_, [u8]>;

@@ -7,10 +7,10 @@ use core::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::map::on_disk::entry;
-use crate::map::on_disk::records::{Dots, Row, value_hash};
-use crate::map::on_disk::writes::Writes;
+use crate::map::entry;
+use crate::map::records::{Dots, Row, value_hash};
 use crate::map::writer::take_nonce;
+use crate::map::writes::Writes;
 use crate::map::{Error, Key, Writer};
 use crate::{ActorId, CausalContext, Dot, MAX_COUNTER};
 
@@ -60,7 +60,7 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
         self.writes.commit()
     }
 
-    fn write(&mut self, key: &[u8], seen: Option<&Dots>, value: Option<Vec<u8>>) -> Result<(), Error> {
+    pub(super) fn write(&mut self, key: &[u8], seen: Option<&Dots>, value: Option<Vec<u8>>) -> Result<(), Error> {
         if self.has_failed {
             return Err(Error::Aborted);
         }

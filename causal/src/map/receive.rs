@@ -6,10 +6,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ActorId;
 use crate::map::clock::latest_starts;
-use crate::map::on_disk::message::{Answer, Content, Message as _, Page, Request};
-use crate::map::on_disk::records::{self, Cursor, Dots, Header, History, TRANSFERS};
-use crate::map::on_disk::transfer::Transfer;
-use crate::map::on_disk::writes::Writes;
+use crate::map::message::{Answer, Content, Message as _, Page, Request};
+use crate::map::records::{self, Cursor, Dots, Header, History, TRANSFERS};
+use crate::map::transfer::Transfer;
+use crate::map::writes::Writes;
 use crate::map::{Error, Key, ReplicatedMap, Storage};
 
 impl<K: Key, V, S: Storage> ReplicatedMap<K, V, S> {
@@ -174,10 +174,10 @@ impl Receiver<'_> {
     fn finish(&mut self, transfer: &Transfer, last: Page, values_hash: u64) -> Result<Option<Request>, Error> {
         let mut number = 0;
         while let Some(page) = transfer.unstage(&mut self.writes, number)? {
-            self.apply(page)?;
+            self.writes.apply(&self.seen, page, self.changed)?;
             number += 1;
         }
-        self.apply(last)?;
+        self.writes.apply(&self.seen, last, self.changed)?;
         let news = transfer.clock.minus(&self.seen);
         self.writes.learn(&news, &transfer.unlogged, self.nonce)?;
         self.seen.union(&news);
@@ -195,23 +195,5 @@ impl Receiver<'_> {
             return Ok(Some(Request::Hello));
         }
         Ok(None)
-    }
-
-    fn apply(&mut self, page: Page) -> Result<(), Error> {
-        // Another sync may have brought some of these dots meanwhile.
-        let live: Dots = page.values.iter().map(|value| value.dot).collect();
-        self.writes.remove_values(&page.covered.intersection(&self.seen).minus(&live), self.changed)?;
-        for value in page.values {
-            if self.writes.merge_value(&self.seen, &value.key, (value.dot, value.bytes))? {
-                (self.changed)(&value.key);
-            }
-        }
-        for (dot, replaced) in &page.log {
-            self.writes.remove_values(replaced, self.changed)?;
-            if !self.seen.contains(dot) {
-                self.writes.log(dot, replaced)?;
-            }
-        }
-        Ok(())
     }
 }

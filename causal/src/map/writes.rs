@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
-use crate::map::on_disk::blocks::{Block, BlockId};
-use crate::map::on_disk::records::{
+use crate::map::blocks::{Block, BlockId};
+use crate::map::message::Page;
+use crate::map::records::{
     self, BLOCKS, Counters, Cursor, Dots, HEADER, Header, INDEX, Indexed, LOG, Row, WRITERS, damaged, dot_key, row_key,
 };
 use crate::map::writer::take_nonce;
@@ -196,13 +197,27 @@ impl<'s> Writes<'s> {
         Ok(())
     }
 
+    /// Takes in a page of another device, and calls `changed` with the keys whose values change. `seen` is this device's clock.
+    pub(super) fn apply(&mut self, seen: &Dots, page: Page, changed: &mut dyn FnMut(&[u8])) -> Result<(), Error> {
+        // Another sync may have brought some of these dots meanwhile.
+        let live: Dots = page.values.iter().map(|value| value.dot).collect();
+        self.remove_values(&page.covered.intersection(seen).minus(&live), changed)?;
+        for value in page.values {
+            if self.merge_value(seen, &value.key, (value.dot, value.bytes))? {
+                changed(&value.key);
+            }
+        }
+        for (dot, replaced) in &page.log {
+            self.remove_values(replaced, changed)?;
+            if !seen.contains(dot) {
+                self.log(dot, replaced)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds a value of another device, and returns whether it was new. A dot of `seen` that is not live was replaced here.
-    pub(super) fn merge_value(
-        &mut self,
-        seen: &Dots,
-        key: &[u8],
-        value: (Dot<Writer>, ByteBuf),
-    ) -> Result<bool, Error> {
+    fn merge_value(&mut self, seen: &Dots, key: &[u8], value: (Dot<Writer>, ByteBuf)) -> Result<bool, Error> {
         let dot = value.0;
         let mut indexed = 0;
         if self.block(&dot)?.live & Block::bit(&dot) != 0 {

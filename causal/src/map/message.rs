@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::on_disk::blocks::{Block, BlockId, PARTS, Range};
-use crate::map::on_disk::records::{Dots, VERSION, to_postcard};
+use crate::map::blocks::{Block, BlockId, PARTS, Range};
+use crate::map::records::{Dots, VERSION, to_postcard};
 use crate::map::{Clock, Error, Writer};
 use crate::{ActorId, Dot};
 

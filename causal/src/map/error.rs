@@ -4,9 +4,9 @@ use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
-use crate::map::{MapError, StorageError};
+use crate::map::StorageError;
 
-/// The reason that an operation of a map on disk has failed.
+/// The reason that an operation of a map has failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -36,11 +36,16 @@ pub enum Error {
     Unencodable(String),
     /// The transaction has gone on after one of its writes failed. It is undone.
     Aborted,
-    /// The changes of a map in memory are refused.
-    Changes(MapError),
+    /// The rows that `open` has got are not those that were stored with the header. Restore a backup, or open a new map and sync it.
+    RowsDiffer,
+    /// The changes answer a clock that this device does not have. Send its clock again.
+    OtherClock,
     /// The operating system has no random numbers.
     NoRandomNumbers,
 }
+
+/// Another name of [`Error`].
+pub type MapError = Error;
 
 /// Returns a key for a message.
 pub(super) fn printable(key: &[u8]) -> String {
@@ -64,7 +69,10 @@ impl fmt::Display for Error {
             Self::Undecodable { key, reason } => write!(f, "cannot decode the row \"{key}\": {reason}"),
             Self::Unencodable(reason) => write!(f, "the value cannot be serialized and read back: {reason}"),
             Self::Aborted => f.write_str("the transaction is undone, because one of its writes has failed"),
-            Self::Changes(why) => write!(f, "{why}"),
+            Self::RowsDiffer => f.write_str(
+                "the rows are not those that were stored with the header: store each batch in one transaction, and load all rows",
+            ),
+            Self::OtherClock => f.write_str("the changes were made for another clock: send this device's clock again"),
             Self::NoRandomNumbers => f.write_str("the operating system has no random numbers"),
         }
     }

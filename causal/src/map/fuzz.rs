@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use fastrand::Rng;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::on_disk::message::{Answer, Content, Message as _};
-use crate::map::on_disk::records::checksum;
+use crate::map::message::{Answer, Content, Message as _};
+use crate::map::records::checksum;
 use crate::map::{Error, MemoryStorage, Storage as _};
 use crate::{ActorId, ReplicatedMap};
 

@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::dot::differ;
-use crate::map::on_disk::error::printable;
-use crate::map::on_disk::records::{self, Row};
+use crate::map::error::printable;
+use crate::map::records::{self, Row};
 use crate::map::{Error, Key, Record, Storage, Writer};
 use crate::{CausalContext, Dot};
 
@@ -50,6 +50,17 @@ impl<K: Key, V: DeserializeOwned + PartialEq> Entry<K, V> {
     }
 }
 
+/// Precedes a value in postcard. No CBOR begins with it.
+const POSTCARD: u8 = 0xff;
+
+/// Like [`encode`], for a value that cannot be refused. If CBOR cannot hold it, it is in postcard, which only its own type can read.
+pub(super) fn encode_anyhow<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
+    encode(value).or_else(|why| match postcard::to_vec(&(POSTCARD, value)) {
+        Ok(bytes) if decode::<V>(&bytes).is_ok() => Ok(bytes),
+        _ => Err(why),
+    })
+}
+
 pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     ciborium::into_writer(value, &mut bytes).map_err(|why| Error::Unencodable(why.to_string()))?;
@@ -62,7 +73,10 @@ pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> 
     Ok(bytes)
 }
 
-fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+    if let [POSTCARD, rest @ ..] = bytes {
+        return postcard::from_bytes_exact(rest).map_err(|_| "it is postcard of another type".into());
+    }
     ciborium::from_reader(bytes).map_err(|why| match why {
         ciborium::de::Error::Semantic(_, message) => message,
         ciborium::de::Error::RecursionLimitExceeded => "it is nested too deeply".into(),
@@ -75,7 +89,7 @@ pub(super) fn decode_key<K: Key>(key: &[u8]) -> Result<K, Error> {
         .ok_or_else(|| Error::Undecodable { key: printable(key), reason: "its key has another type".into() })
 }
 
-pub(super) fn siblings<V: DeserializeOwned + PartialEq>(key: &[u8], row: &Row) -> Vec<(Dot<Writer>, Result<V, Error>)> {
+fn siblings<V: DeserializeOwned + PartialEq>(key: &[u8], row: &Row) -> Vec<(Dot<Writer>, Result<V, Error>)> {
     let mut siblings: Vec<(Dot<Writer>, Result<V, Error>)> = Vec::new();
     for (dot, bytes) in &row.0 {
         let value = decode(bytes).map_err(|reason| Error::Undecodable { key: printable(key), reason });

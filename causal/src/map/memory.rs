@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use crate::map::overlay::Edits;
 use crate::map::{Record, Storage, StorageError};
 
 /// A [`Storage`] in memory, for tests. A clone is a backup.
@@ -19,6 +20,13 @@ impl MemoryStorage {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Stores the edits of an overlay.
+    pub(super) fn apply(&mut self, edits: Edits) {
+        for (key, value) in edits {
+            self.replace(key, value);
+        }
     }
 
     fn replace(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Option<Vec<u8>> {

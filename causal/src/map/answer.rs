@@ -4,15 +4,15 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::clock::latest_starts;
-use crate::map::on_disk::blocks::{self, Block, BlockId, PARTS, Range};
-use crate::map::on_disk::message::{
+use crate::map::blocks::{self, Block, BlockId, PARTS, Range};
+use crate::map::clock::{Boundaries, latest_starts};
+use crate::map::message::{
     Answer, Content, MAX_MESSAGE_BYTES, MAX_RANGES, Message as _, Page, Partial, Piece, RangeContent, Request, Value,
 };
-use crate::map::on_disk::records::{
+use crate::map::records::{
     BLOCKS, Cursor, Dots, Header, History, INDEX, Indexed, LOG, Row, damaged, row_key, to_postcard, value_hash,
 };
-use crate::map::on_disk::storage::in_snapshot;
+use crate::map::storage::in_snapshot;
 use crate::map::{Clock, Error, ReplicatedMap, Storage, Writer};
 use crate::{ActorId, Dot, Run};
 
@@ -39,7 +39,7 @@ fn answer(storage: &dyn Storage, request_bytes: &[u8]) -> Result<Vec<u8>, Error>
     let mut answer = Answer {
         sender: header.device,
         request: xxh3_64(request_bytes),
-        clock: Clock::default(),
+        clock: Clock::fold(&Dots::new(), &Boundaries::new()),
         values_hash: header.values_hash,
         content: Content::Hello,
     };
@@ -101,7 +101,7 @@ fn piece(page: &[u8], partial: Option<Partial>, room: usize, unlogged: Dots) -> 
 }
 
 /// Returns the first of the wanted changes that fit into `room` bytes, and at least one.
-fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error> {
+pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error> {
     let mut page = Page::default();
     let mut size = 0;
     for (writer, run) in wanted.runs() {

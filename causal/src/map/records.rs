@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::map::on_disk::error::printable;
+use crate::map::error::printable;
 use crate::map::{Error, Record, Storage, Writer, writer};
 use crate::{ActorId, CausalContext, Dot, MAX_COUNTER, Run};
 

@@ -11,11 +11,11 @@ use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ActorId;
+use crate::map::blocks::{self, BlockId, Range};
 use crate::map::clock::{Boundaries, latest_starts};
-use crate::map::on_disk::blocks::{self, BlockId, Range};
-use crate::map::on_disk::message::{MAX_RANGES, Page, Partial, Piece, RangeContent, Request};
-use crate::map::on_disk::records::{self, Cursor, Dots, STAGED, TRANSFERS, damaged};
-use crate::map::on_disk::writes::Writes;
+use crate::map::message::{MAX_RANGES, Page, Partial, Piece, RangeContent, Request};
+use crate::map::records::{self, Cursor, Dots, STAGED, TRANSFERS, damaged};
+use crate::map::writes::Writes;
 use crate::map::{Clock, Error, Storage};
 
 const PAGES: u8 = b'p';
