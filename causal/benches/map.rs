@@ -1,6 +1,6 @@
 //! Measures `ReplicatedMap` on SQLite. Run `cargo bench -p causal --features sqlite --bench map`.
 //!
-//! With `PEERS` naming the program of `benches/peers`, it also runs Automerge and Loro. It reads its memory from Linux's `/proc`.
+//! With `PEERS` naming the program of `benches/peers`, it also runs Automerge and Loro. It reads its memory, CPU time and writes from Linux's `/proc`.
 
 use std::error::Error;
 use std::path::Path;
@@ -49,26 +49,63 @@ fn pull(map: &mut Map, other: &Map) -> Outcome<(f64, usize)> {
     Ok((time, bytes))
 }
 
+/// Returns the number after a name in a file of this thread in `/proc`, or NaN.
+fn counter(file: &str, name: &str) -> f64 {
+    let text = fs::read_to_string(format!("/proc/thread-self/{file}")).unwrap_or_default();
+    text.split_once(name).and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok()).unwrap_or(f64::NAN)
+}
+
+/// Microseconds, microseconds of CPU time, and pages written.
+#[derive(Clone, Copy, Default)]
+struct Cost([f64; 3]);
+
+impl Cost {
+    fn add(&mut self, work: impl FnOnce() -> Outcome) -> Outcome {
+        let read = || (counter("schedstat", "") / 1e3, counter("io", "wchar:") / 4096.0);
+        let before = read();
+        let (time, ()) = micros(work)?;
+        let after = read();
+        self.0 = [self.0[0] + time, self.0[1] + after.0 - before.0, self.0[2] + after.1 - before.1];
+        Ok(())
+    }
+
+    fn print(self, name: &str, count: usize, insert: Self) {
+        let [time, cpu, pages] =
+            [0, 1, 2].map(|at| format!("{:.1} ({:.2} times)", self.0[at] / count as f64, self.0[at] / insert.0[at]));
+        println!("    {name}: µs {time}, µs of CPU {cpu}, pages {pages}");
+    }
+}
+
 /// Compares a put with an `INSERT` into a table of as many rows in the same database, in alternating rounds.
-fn puts(map: &mut Map, rows: usize, added: &mut usize, settings: &str) -> Outcome {
+///
+/// A round is long enough to settle the map's journal, and ends with a checkpoint. So each kind pays for all work that it defers.
+fn puts(map: &mut Map, rows: usize, added: &mut usize, rounds: usize, settings: &str) -> Outcome {
+    const ROUND: usize = 512;
     map.storage().connection().execute_batch(settings)?;
-    let (mut inserts, mut puts, mut overwrites) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..9 {
-        let numbers = *added..*added + 40;
+    let checkpoint = |map: &Map| Ok(map.storage().connection().query_row("PRAGMA wal_checkpoint", [], |_| Ok(()))?);
+    let [mut inserts, mut puts, mut overwrites] = [Cost::default(); 3];
+    for _ in 0..rounds {
+        let numbers = *added..*added + ROUND;
         *added = numbers.end;
-        let mut insert = map.storage().connection().prepare_cached("INSERT INTO plain VALUES (?1, ?2)")?;
-        let (time, ()) =
-            micros(|| Ok(numbers.clone().try_for_each(|new| insert.execute(row(rows + new)).map(drop))?))?;
-        inserts.push(time / 40.0);
-        drop(insert);
-        for (times, first) in [(&mut puts, Some(rows)), (&mut overwrites, None)] {
-            let mut keys = numbers.clone().map(|new| row(first.map_or(new * 7_919 % rows, |first| first + new)));
-            times.push(micros(|| Ok(keys.try_for_each(|(key, value)| map.put(key, value))?))?.0 / 40.0);
+        inserts.add(|| {
+            let mut insert = map.storage().connection().prepare_cached("INSERT INTO plain VALUES (?1, ?2)")?;
+            numbers.clone().try_for_each(|new| insert.execute(row(rows + new)).map(drop))?;
+            checkpoint(map)
+        })?;
+        for (cost, is_new) in [(&mut puts, true), (&mut overwrites, false)] {
+            cost.add(|| {
+                for new in numbers.clone() {
+                    let (key, value) = row(if is_new { rows + new } else { new * 7_919 % rows });
+                    map.put(key, value)?;
+                }
+                checkpoint(map)
+            })?;
         }
     }
-    let (insert, put, overwrite) = (median(inserts), median(puts), median(overwrites));
-    let ratios = format!("{:.2} and {:.2} times", put / insert, overwrite / insert);
-    println!("  INSERT {insert:.0} µs, put {put:.0} µs, overwrite {overwrite:.0} µs: {ratios} ({settings})");
+    println!("  {settings}");
+    for (name, cost) in [("INSERT", inserts), ("new key", puts), ("existing key", overwrites)] {
+        cost.print(name, rounds * ROUND, inserts);
+    }
     Ok(())
 }
 
@@ -76,10 +113,10 @@ fn measure(home: &Path, rows: usize) -> Outcome {
     println!("{rows} rows");
     let path = home.join(format!("phone-{rows}"));
     let mut phone = open(&path)?;
-    let (fill, ()) =
-        micros(|| Ok(phone.transaction(|map| (0..rows).map(row).try_for_each(|it| map.put(it.0, it.1)))?))?;
+    let [mut fill, mut plain_fill] = [Cost::default(); 2];
+    fill.add(|| Ok(phone.transaction(|map| (0..rows).map(row).try_for_each(|it| map.put(it.0, it.1)))?))?;
     let file = fs::metadata(&path)?.len();
-    let (plain_fill, ()) = micros(|| {
+    plain_fill.add(|| {
         let transaction = phone.storage().connection().unchecked_transaction()?;
         transaction.execute_batch("CREATE TABLE plain (key TEXT PRIMARY KEY, value TEXT)")?;
         for pair in (0..rows).map(row) {
@@ -88,7 +125,8 @@ fn measure(home: &Path, rows: usize) -> Outcome {
         Ok(transaction.commit()?)
     })?;
     let plain_file = fs::metadata(&path)?.len() - file;
-    println!("  in one transaction: put {:.1} µs, {:.2} times INSERT", fill / rows as f64, fill / plain_fill);
+    println!("  in one transaction");
+    fill.print("new key", rows, plain_fill);
     println!("  file: {} bytes a row, {} in a plain table", file / rows as u64, plain_file / rows as u64);
 
     let key = row(rows / 2).0;
@@ -115,9 +153,9 @@ fn measure(home: &Path, rows: usize) -> Outcome {
     }
 
     let mut added = 0;
-    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL")?;
-    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
-    puts(&mut phone, rows, &mut added, "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")?;
+    puts(&mut phone, rows, &mut added, 2, "PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL")?;
+    puts(&mut phone, rows, &mut added, 4, "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
+    puts(&mut phone, rows, &mut added, 12, "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")?;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or("unknown");
     println!("  peak memory of the process, with both devices and SQLite's caches: {}", peak.trim());

@@ -23,6 +23,7 @@ mod error;
 #[cfg(test)]
 mod fuzz;
 mod in_memory;
+mod journal;
 mod key;
 mod memory;
 mod message;
@@ -210,7 +211,8 @@ impl<K: Key, V: Serialize + DeserializeOwned + PartialEq, S: Storage> Replicated
         &mut self,
         work: impl FnOnce(&mut Transaction<'_, K, V>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut transaction = Transaction::new(Writes::begin(&mut self.store)?, &mut self.nonce, &mut self.last_dot);
+        let mut transaction =
+            Transaction::new(Writes::begin_unsettled(&mut self.store)?, &mut self.nonce, &mut self.last_dot);
         let result = work(&mut transaction)?;
         transaction.commit()?;
         Ok(result)

@@ -13,7 +13,7 @@ use crate::map::records::{
     BLOCKS, Cursor, Dots, Header, History, INDEX, Indexed, LOG, Row, damaged, row_key, to_postcard, value_hash,
 };
 use crate::map::storage::in_snapshot;
-use crate::map::{Clock, Error, ReplicatedMap, Storage, Writer};
+use crate::map::{Clock, Error, ReplicatedMap, Storage, Writer, journal};
 use crate::{ActorId, Dot, Run};
 
 /// An upper bound for the bytes of a dot or an interval in a page, with the lengths around it.
@@ -58,6 +58,7 @@ fn answer(storage: &dyn Storage, request_bytes: &[u8]) -> Result<Vec<u8>, Error>
     }
     answer.clock = Clock::fold(&history.seen, &theirs.boundaries);
 
+    let storage = &journal::settled(storage)?;
     if let Request::Compare { ranges, .. } = &request {
         answer.content = Content::Ranges(describe(storage, &header, ranges)?);
     } else if let Request::Fetch { again, partial, .. } = &request {

@@ -15,7 +15,7 @@ use crate::map::records::{Dots, Header, History};
 use crate::map::row::Sibling;
 use crate::map::storage::in_snapshot;
 use crate::map::writes::Writes;
-use crate::map::{Clock, Error, Key, ReplicatedMap, Row, Storage, Writer, answer, blocks, entry};
+use crate::map::{Clock, Error, Key, ReplicatedMap, Row, Storage, Writer, answer, blocks, entry, journal};
 use crate::{ActorId, Dot, Run};
 
 /// The answer to a [`Clock`]: all that its owner lacks. It may be lost, come late or come twice.
@@ -82,6 +82,7 @@ impl<K, V: Serialize + DeserializeOwned + PartialEq> Changes<K, V> {
             wanted = seen.clone();
         }
 
+        let storage = &journal::settled(storage)?;
         let Page { covered, values, log } = answer::page(storage, &wanted, usize::MAX)?;
         let mut by_key: BTreeMap<_, Row<V>> = BTreeMap::new();
         for Value { dot, key, bytes } in values {

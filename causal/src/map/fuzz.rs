@@ -121,7 +121,7 @@ fn mutated_record_causes_no_panic_and_no_endless_sync() {
         let random = &mut Rng::with_seed(seed);
         let mut storage = steps.get(random.usize(..=steps.len())).map_or(sender.storage(), |it| &it.receiver).clone();
         // Choosing the kind first gives the single records as many runs as the rows.
-        let kind = random.choice(*b"hwrdblts").unwrap();
+        let kind = random.choice(*b"ghwrdblts").unwrap();
         let Some((id, mut value)) = random.choice(storage.scan(&[kind], &[kind + 1], 100).unwrap()) else { continue };
         value.truncate(value.len() - 4);
         mutate(&mut value, random);

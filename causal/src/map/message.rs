@@ -14,9 +14,11 @@ use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::map::blocks::{Block, BlockId, PARTS, Range};
-use crate::map::records::{Dots, VERSION, to_postcard};
+use crate::map::records::{Dots, to_postcard};
 use crate::map::{Clock, Error, Writer};
 use crate::{ActorId, Dot};
+
+const VERSION: u8 = 1;
 
 /// The greatest size of a message. A larger value is sent in pieces.
 ///

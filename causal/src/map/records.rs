@@ -1,6 +1,7 @@
 //! The records of a map in its storage. FORMAT.md specifies them.
 //!
 //! ```text
+//! g dot                  Note: a write in the journal
 //! h                      Header
 //! w dot                  Counters of a writer; the dot's counter is 0
 //! r key                  Row
@@ -25,9 +26,11 @@ use crate::map::error::printable;
 use crate::map::{Error, Record, Storage, Writer, writer};
 use crate::{ActorId, CausalContext, Dot, MAX_COUNTER, Run};
 
-/// The version of the records and the messages.
-pub(super) const VERSION: u8 = 1;
+/// The version of the records. The first had no journal.
+const VERSION: u8 = 2;
 
+/// It sorts just before the header, so that a put finds both in one page.
+pub(super) const JOURNAL: u8 = b'g';
 pub(super) const HEADER: u8 = b'h';
 pub(super) const WRITERS: u8 = b'w';
 pub(super) const ROWS: u8 = b'r';
@@ -53,18 +56,32 @@ pub(super) struct Header {
     pub(super) writers_hash: u64,
     pub(super) values: u64,
     pub(super) log_length: u64,
+    pub(super) journal_length: u64,
 }
 
 impl Header {
     pub(super) fn new(name: &str, device: ActorId) -> Self {
         let name = name.into();
-        Self { version: VERSION, name, device, latest: None, values_hash: 0, writers_hash: 0, values: 0, log_length: 0 }
+        Self {
+            version: VERSION,
+            name,
+            device,
+            latest: None,
+            values_hash: 0,
+            writers_hash: 0,
+            values: 0,
+            log_length: 0,
+            journal_length: 0,
+        }
     }
 
     pub(super) fn find(storage: &dyn Storage) -> Result<Option<Self>, Error> {
         let Some(bytes) = storage.get(&[HEADER]).map_err(Error::Storage)? else { return Ok(None) };
         match checked(&[HEADER], &bytes)? {
             [version, ..] if *version > VERSION => Err(Error::NewerFormat(*version)),
+            [1, fields @ ..] => {
+                postcard::from_bytes(&[&[VERSION], fields, &[0]].concat()).map(Some).map_err(|_| damaged(&[HEADER]))
+            }
             _ => decode(&[HEADER], &bytes).map(Some),
         }
     }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::map::entry;
+use crate::map::journal::Note;
 use crate::map::records::{Dots, Row, value_hash};
 use crate::map::writer::take_nonce;
 use crate::map::writes::Writes;
@@ -74,7 +75,7 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
             Err(Error::Damaged(_)) if seen.is_none() => (Row::default(), self.writes.remove_damaged_row(key)?),
             row => (row?, Dots::new()),
         };
-        let mut replaced = match seen {
+        let replaced = match seen {
             Some(seen) => row.dots().intersection(seen),
             None => row.dots(),
         };
@@ -83,19 +84,21 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
         }
 
         let dot = self.mint()?;
+        let mut note = Note { key: key.to_vec().into(), hash: None, replaced: Vec::new() };
         for old in replaced.dots() {
             let values = row.0.iter().filter(|(dot, _)| *dot == old);
             let hash = values.fold(0, |hash, (_, value)| hash ^ value_hash(&old, key, value));
-            self.writes.discard(&mut row, &old, hash)?;
+            self.writes.discard(&mut row, &old, hash);
+            note.replaced.push((old, hash));
         }
-        replaced.union(&lost);
-        if !replaced.is_empty() {
-            self.writes.log(&dot, &replaced)?;
+        if !lost.is_empty() {
+            self.writes.log(&dot, &lost)?;
         }
         if let Some(value) = value {
-            self.writes.insert(key, &mut row, (dot, value.into()), 0)?;
+            note.hash = Some(self.writes.insert(key, &mut row, (dot, value.into())));
         }
-        self.writes.set_row(key, &row)
+        self.writes.set_row(key, &row)?;
+        self.writes.note(dot, note)
     }
 
     fn mint(&mut self) -> Result<Dot<Writer>, Error> {

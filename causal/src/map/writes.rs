@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_bytes::ByteBuf;
 
 use crate::map::blocks::{Block, BlockId};
+use crate::map::journal::Note;
 use crate::map::message::Page;
 use crate::map::records::{
     self, BLOCKS, Counters, Cursor, Dots, HEADER, Header, INDEX, Indexed, LOG, Row, WRITERS, damaged, dot_key, row_key,
@@ -62,6 +63,8 @@ pub(super) struct Writes<'s> {
     pub(super) header: Header,
     stored_header: Header,
     open_block: Option<OpenBlock>,
+    /// The end of the journal, which is not stored yet.
+    pub(super) notes: Vec<(Dot<Writer>, Note)>,
 }
 
 impl<'s> Writes<'s> {
@@ -79,12 +82,20 @@ impl<'s> Writes<'s> {
     }
 
     pub(super) fn begin(storage: &'s mut dyn Storage) -> Result<Self, Error> {
+        let mut writes = Self::begin_unsettled(storage)?;
+        writes.settle()?;
+        Ok(writes)
+    }
+
+    /// Begins a transaction that reads neither the index nor the blocks.
+    pub(super) fn begin_unsettled(storage: &'s mut dyn Storage) -> Result<Self, Error> {
         let open = Open::begin(storage)?;
         let header = Header::read(open.storage)?;
-        Ok(Self { open, stored_header: header.clone(), header, open_block: None })
+        Ok(Self { open, stored_header: header.clone(), header, open_block: None, notes: Vec::new() })
     }
 
     pub(super) fn commit(mut self) -> Result<(), Error> {
+        self.store_notes()?;
         self.close_block()?;
         if self.header.log_length > LOG_LENGTH.max(self.header.values / 16) {
             self.truncate_log()?;
@@ -127,7 +138,7 @@ impl<'s> Writes<'s> {
         Ok(&mut self.open_block.insert(open).block)
     }
 
-    fn close_block(&mut self) -> Result<(), Error> {
+    pub(super) fn close_block(&mut self) -> Result<(), Error> {
         let Some(OpenBlock { id, stored, block }) = self.open_block.take() else { return Ok(()) };
         let id = dot_key(BLOCKS, id.writer, id.number);
         if block == stored {
@@ -149,6 +160,7 @@ impl<'s> Writes<'s> {
 
     /// Removes the values of a row that cannot be read, and returns their dots. Only a scan of the whole index finds those.
     pub(super) fn remove_damaged_row(&mut self, key: &[u8]) -> Result<Dots, Error> {
+        self.settle()?;
         let mut dots = Dots::new();
         let mut cursor = Cursor::below(&[INDEX]);
         while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
@@ -164,36 +176,39 @@ impl<'s> Writes<'s> {
         if row.0.is_empty() { self.delete(&row_key(key)) } else { self.set(&row_key(key), row) }
     }
 
-    /// Adds a value to a row, which the caller then stores. `indexed` is the hash of the values that the dot has already.
-    pub(super) fn insert(
-        &mut self,
-        key: &[u8],
-        row: &mut Row,
-        (dot, value): (Dot<Writer>, ByteBuf),
-        indexed: u64,
-    ) -> Result<(), Error> {
+    /// Adds a value to a row, which the caller then stores. Returns its hash, for [`Self::index`].
+    pub(super) fn insert(&mut self, key: &[u8], row: &mut Row, (dot, value): (Dot<Writer>, ByteBuf)) -> u64 {
         let hash = records::value_hash(&dot, key, &value);
-        self.set(&dot_key(INDEX, dot.actor, dot.counter), &Indexed { key: key.to_vec().into(), hash: indexed ^ hash })?;
-        let block = self.block(&dot)?;
-        block.live |= Block::bit(&dot);
-        block.hash ^= hash;
         self.header.values_hash ^= hash;
         self.header.values = self.header.values.saturating_add(1);
         row.0.push((dot, value));
         row.0.sort();
+        hash
+    }
+
+    /// Adds a value to the index and its block. `indexed` is the hash of the values that the dot has already.
+    pub(super) fn index(&mut self, dot: &Dot<Writer>, key: ByteBuf, hash: u64, indexed: u64) -> Result<(), Error> {
+        self.set(&dot_key(INDEX, dot.actor, dot.counter), &Indexed { key, hash: indexed ^ hash })?;
+        let block = self.block(dot)?;
+        block.live |= Block::bit(dot);
+        block.hash ^= hash;
         Ok(())
     }
 
     /// Removes the values of a dot from a row, which the caller then stores. `hash` is that of those values.
-    pub(super) fn discard(&mut self, row: &mut Row, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
-        self.delete(&dot_key(INDEX, dot.actor, dot.counter))?;
-        let block = self.block(dot)?;
-        block.live &= !Block::bit(dot);
-        block.hash ^= hash;
+    pub(super) fn discard(&mut self, row: &mut Row, dot: &Dot<Writer>, hash: u64) {
         self.header.values_hash ^= hash;
         let before = row.0.len();
         row.0.retain(|(other, _)| other != dot);
         self.header.values = self.header.values.saturating_sub((before - row.0.len()) as u64);
+    }
+
+    /// Removes a dot from the index and its block.
+    pub(super) fn unindex(&mut self, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
+        self.delete(&dot_key(INDEX, dot.actor, dot.counter))?;
+        let block = self.block(dot)?;
+        block.live &= !Block::bit(dot);
+        block.hash ^= hash;
         Ok(())
     }
 
@@ -239,7 +254,8 @@ impl<'s> Writes<'s> {
         if indexed != 0 && !row.dots().contains(&dot) {
             return Err(damaged(&row_key(key)));
         }
-        self.insert(key, &mut row, value, indexed)?;
+        let hash = self.insert(key, &mut row, value);
+        self.index(&dot, key.to_vec().into(), hash, indexed)?;
         self.set_row(key, &row)?;
         Ok(true)
     }
@@ -250,7 +266,9 @@ impl<'s> Writes<'s> {
             let mut cursor = Cursor::over(INDEX, *writer, run);
             while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
                 let mut row = self.row(&indexed.key)?;
-                self.discard(&mut row, &Dot { actor, counter }, indexed.hash)?;
+                let dot = Dot { actor, counter };
+                self.discard(&mut row, &dot, indexed.hash);
+                self.unindex(&dot, indexed.hash)?;
                 self.set_row(&indexed.key, &row)?;
                 changed(&indexed.key);
             }

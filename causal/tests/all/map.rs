@@ -193,6 +193,11 @@ fn pull<V: Value, W: Value>(map: &mut Map<V>, other: &Map<W>) -> usize {
     try_pull(map, other).unwrap()
 }
 
+/// Empties the journal, as each received answer does.
+fn settle<V: Value>(map: &mut Map<V>) {
+    pull(map, &new::<V>());
+}
+
 fn sync<V: Value, W: Value>(one: &mut Map<V>, other: &mut Map<W>) {
     pull(one, other);
     pull(other, one);

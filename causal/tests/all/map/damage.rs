@@ -2,21 +2,25 @@
 
 use causal::map::Error;
 
-use super::{Disk, Map, contents, filled, key, new, nonce, open, pull, try_pull};
+use super::{Disk, Map, contents, filled, key, new, nonce, open, pull, settle, try_pull};
 
 /// Each record is lost, changed, or left as it was before the last writes. Whatever then syncs must be right.
 #[test]
 fn no_damaged_record_removes_or_changes_a_row_on_another_device() {
-    for truncates in [false, true] {
+    for (settles, truncates) in [(false, false), (true, false), (true, true)] {
         let (mut phone, mut laptop) = (filled(3), new::<u32>());
         phone = open(phone.storage());
         phone.put(key(3), 0).unwrap();
         pull(&mut laptop, &phone);
+        settle(&mut phone);
         let earlier = phone.storage().records();
         phone.put(key(0), 1).unwrap();
         phone.remove(key(1)).unwrap();
         phone = open(phone.storage());
         phone.put(key(4), 1).unwrap();
+        if settles {
+            settle(&mut phone);
+        }
         if truncates {
             phone.truncate().unwrap();
         }
@@ -66,6 +70,7 @@ fn changed_row_or_log_entry_holds_up_no_pull_and_no_truncation() {
     let (mut phone, mut laptop) = (filled(2), new::<u32>());
     phone.put(key(0), 1).unwrap();
     pull(&mut laptop, &phone);
+    settle(&mut phone);
     let (entry, _) = phone.storage().records().into_iter().find(|(id, _)| id[0] == b'l').unwrap();
     for id in [&entry[..], b"r000001"] {
         phone.storage().overwrite(id, Some(b"noise"));

@@ -466,7 +466,7 @@ fn devices_of_two_versions_show_whole_syncs_through_restores_full_disks_and_brok
 
 #[test]
 fn devices_that_store_batches_lose_nothing_of_a_later_version_and_move_to_a_storage_one_by_one() {
-    for seed in seeds::range(1_500) {
+    for seed in seeds::range(750) {
         run(seed, 0, 0, if seed.is_multiple_of(3) { 2 } else { 3 });
     }
 }

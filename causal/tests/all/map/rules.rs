@@ -152,11 +152,47 @@ fn puts_and_syncs_do_not_grow_with_the_starts() {
 }
 
 #[test]
+fn put_writes_its_row_and_beside_the_header_until_the_journal_is_full() {
+    let (mut phone, mut laptop) = (filled(256), new::<u32>());
+    pull(&mut laptop, &phone);
+    let others = |disk: &Disk| Vec::from_iter(disk.records().into_iter().filter(|(id, _)| !b"ghr".contains(&id[0])));
+    let before = others(phone.storage());
+    for version in 1..256 {
+        phone.put(key(version % 100), version as u32).unwrap();
+    }
+    assert!(others(phone.storage()) == before && phone.storage().count(b'g') == 255);
+    for _ in 0..2 {
+        pull(&mut laptop, &phone);
+        assert_eq!(contents(&laptop), contents(&phone));
+        phone.remove(key(phone.iter().count() - 1)).unwrap();
+    }
+    assert_eq!(phone.storage().count(b'g'), 1);
+}
+
+#[test]
+fn storage_from_before_the_journal_opens_and_takes_writes() {
+    let unhex = |text: &str| {
+        Vec::from_iter((0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()))
+    };
+    let disk = Disk::default();
+    for line in include_str!("../../stores/records-1.txt").lines() {
+        let (id, value) = line.split_once(' ').unwrap();
+        disk.overwrite(&unhex(id), Some(&unhex(value)));
+    }
+    let [mut map, mut other] =
+        [disk, Disk::default()].map(|disk| Map::<u32>::open_in_with(nonce(), disk, "m").unwrap());
+    map.put("c".into(), 4).unwrap();
+    map.verify().unwrap();
+    pull(&mut other, &map);
+    assert_eq!(Vec::from_iter(contents(&other).into_values()), [[3], [4]]);
+}
+
+#[test]
 fn log_is_bounded_without_any_peer() {
     let (mut phone, mut laptop) = (filled(2), new::<u32>());
     pull(&mut laptop, &phone);
     phone.remove(key(0)).unwrap();
-    phone.transaction(|map| (0..10_000).try_for_each(|version| map.put(key(1), version))).unwrap();
+    phone.transaction(|map| (0..10_300).try_for_each(|version| map.put(key(1), version))).unwrap();
     assert_eq!(phone.storage().count(b'l'), 0);
     pull(&mut laptop, &phone);
     assert_eq!(contents(&laptop), contents(&phone));
