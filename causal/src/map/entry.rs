@@ -62,7 +62,7 @@ pub(super) fn encode_anyhow<V: Serialize + DeserializeOwned + PartialEq>(value: 
 }
 
 pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(128);
     ciborium::into_writer(value, &mut bytes).map_err(|why| Error::Unencodable(why.to_string()))?;
     // Otherwise it would replace values that can be read with one that no device can.
     let read: V = decode(&bytes).map_err(Error::Unencodable)?;
@@ -77,7 +77,8 @@ pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
     if let [POSTCARD, rest @ ..] = bytes {
         return postcard::from_bytes_exact(rest).map_err(|_| "it is postcard of another type".into());
     }
-    ciborium::from_reader(bytes).map_err(|why| match why {
+    // The default buffer has 4 KiB, and clearing it takes longer than decoding a small value.
+    ciborium::de::from_reader_with_buffer(bytes, &mut alloc::vec![0; bytes.len().min(4096)]).map_err(|why| match why {
         ciborium::de::Error::Semantic(_, message) => message,
         ciborium::de::Error::RecursionLimitExceeded => "it is nested too deeply".into(),
         ciborium::de::Error::Io(_) | ciborium::de::Error::Syntax(_) => "it is not CBOR".into(),

@@ -223,7 +223,10 @@ pub(super) fn checksum(id: &[u8], value: &[u8]) -> [u8; 4] {
 }
 
 pub(super) fn to_postcard(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_vec(value).expect("the map's own types can be serialized")
+    // Most records then need one allocation.
+    let mut bytes = Vec::with_capacity(256);
+    postcard::to_extend(value, &mut bytes).expect("the map's own types can be serialized");
+    bytes
 }
 
 pub(super) fn encode(id: &[u8], value: &impl Serialize) -> Vec<u8> {

@@ -57,7 +57,7 @@ impl<C: Borrow<Connection>> Sqlite<C> {
             connection,
             select: format!("SELECT record FROM {table} WHERE id = ?1"),
             scan: format!("SELECT id, record FROM {table} WHERE id >= ?1 AND id < ?2 ORDER BY id"),
-            replace: format!("INSERT INTO {table} VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET record = ?2"),
+            replace: format!("REPLACE INTO {table} VALUES (?1, ?2)"),
             delete: format!("DELETE FROM {table} WHERE id = ?1"),
             is_nested: false,
         })
