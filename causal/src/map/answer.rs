@@ -161,7 +161,7 @@ pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<
 
 /// Joins entries of one writer under the last one's dot, which every device lacks that lacks an earlier one. The values of a key
 /// that was written again and again then cost an interval, and not an entry each.
-fn join(entries: &[(Dot<Writer>, Dots)]) -> (Dot<Writer>, Dots) {
+pub(super) fn join(entries: &[(Dot<Writer>, Dots)]) -> (Dot<Writer>, Dots) {
     let mut joined = Dots::new();
     for (_, replaced) in entries {
         joined.union(replaced);

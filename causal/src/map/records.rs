@@ -1,7 +1,7 @@
 //! The records of a map in its storage. FORMAT.md specifies them.
 //!
 //! ```text
-//! g dot                  Note: a write in the journal
+//! g counter              Note: a write in the journal
 //! h                      Header
 //! w dot                  Counters of a writer; the dot's counter is 0
 //! r key                  Row

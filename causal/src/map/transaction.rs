@@ -98,7 +98,7 @@ impl<'m, K: Key, V: Serialize + DeserializeOwned + PartialEq> Transaction<'m, K,
             note.hash = Some(self.writes.insert(key, &mut row, (dot, value.into())));
         }
         self.writes.set_row(key, &row)?;
-        self.writes.note(dot, note)
+        self.writes.note(note)
     }
 
     fn mint(&mut self) -> Result<Dot<Writer>, Error> {

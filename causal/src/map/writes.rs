@@ -64,7 +64,7 @@ pub(super) struct Writes<'s> {
     stored_header: Header,
     open_block: Option<OpenBlock>,
     /// The end of the journal, which is not stored yet.
-    pub(super) notes: Vec<(Dot<Writer>, Note)>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl<'s> Writes<'s> {
@@ -308,6 +308,7 @@ impl<'s> Writes<'s> {
 
     /// Moves the header's writer to its own record.
     pub(super) fn retire_writer(&mut self) -> Result<(), Error> {
+        self.settle()?;
         match self.header.latest.take() {
             Some(latest) => self.advance(latest.actor, Counters { seen: latest.counter, truncated: 0 }),
             None => Ok(()),

@@ -153,14 +153,14 @@ fn puts_and_syncs_do_not_grow_with_the_starts() {
 
 #[test]
 fn put_writes_its_row_and_beside_the_header_until_the_journal_is_full() {
-    let (mut phone, mut laptop) = (filled(256), new::<u32>());
+    let (mut phone, mut laptop) = (filled(512), new::<u32>());
     pull(&mut laptop, &phone);
     let others = |disk: &Disk| Vec::from_iter(disk.records().into_iter().filter(|(id, _)| !b"ghr".contains(&id[0])));
     let before = others(phone.storage());
-    for version in 1..256 {
+    for version in 1..512 {
         phone.put(key(version % 100), version as u32).unwrap();
     }
-    assert!(others(phone.storage()) == before && phone.storage().count(b'g') == 255);
+    assert!(others(phone.storage()) == before && phone.storage().count(b'g') == 511);
     for _ in 0..2 {
         pull(&mut laptop, &phone);
         assert_eq!(contents(&laptop), contents(&phone));
