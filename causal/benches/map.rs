@@ -78,7 +78,7 @@ impl Cost {
 
 /// Compares a put with an `INSERT` into a table of as many rows in the same database, in alternating rounds.
 ///
-/// A round is long enough to settle the map's journal, and ends with a checkpoint. So each kind pays for all work that it defers.
+/// A round settles the map's journal and ends with a checkpoint, and 128 rounds also fill its log. So each kind pays for what it defers.
 fn puts(map: &mut Map, rows: usize, added: &mut usize, rounds: usize, settings: &str) -> Outcome {
     const ROUND: usize = 512;
     map.storage().connection().execute_batch(settings)?;
@@ -155,7 +155,7 @@ fn measure(home: &Path, rows: usize) -> Outcome {
     let mut added = 0;
     puts(&mut phone, rows, &mut added, 2, "PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL")?;
     puts(&mut phone, rows, &mut added, 4, "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
-    puts(&mut phone, rows, &mut added, 12, "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")?;
+    puts(&mut phone, rows, &mut added, 128, "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")?;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or("unknown");
     println!("  peak memory of the process, with both devices and SQLite's caches: {}", peak.trim());

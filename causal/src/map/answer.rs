@@ -105,6 +105,7 @@ fn piece(page: &[u8], partial: Option<Partial>, room: usize, unlogged: Dots) -> 
 pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error> {
     let mut page = Page::default();
     let mut size = 0;
+    let (mut block, mut has_skipped) = (None, false);
     for (writer, run) in wanted.runs() {
         size += DOT_BYTES;
         let mut covered = run;
@@ -119,7 +120,12 @@ pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<
             let dot = Dot::new(*writer, counter);
             let mut values = Vec::new();
             if let Some((_, _, indexed)) = next_live.take_if(|it| it.1 == counter) {
-                values = values_of(storage, dot, &indexed)?;
+                // The index keeps a dot that this device has replaced until the log is truncated.
+                if is_live(storage, &dot, &mut block)? {
+                    values = values_of(storage, dot, &indexed)?;
+                } else {
+                    has_skipped = true;
+                }
                 next_live = index.next_by_dot(storage)?;
             }
             let mut replaced = None;
@@ -156,7 +162,21 @@ pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<
             break;
         }
     }
+    // A lost block would look the same.
+    if has_skipped {
+        blocks::summarize(storage, &Header::read(storage)?, &[])?;
+    }
     Ok(page)
+}
+
+/// Returns whether a dot's block has it. `last` is the block that was read before.
+fn is_live(storage: &dyn Storage, dot: &Dot<Writer>, last: &mut Option<(BlockId, Block)>) -> Result<bool, Error> {
+    let id = BlockId::of(dot);
+    let block = match *last {
+        Some((last_id, block)) if last_id == id => block,
+        _ => last.insert((id, id.read(storage)?)).1,
+    };
+    Ok(block.live & Block::bit(dot) != 0)
 }
 
 /// Joins entries of one writer under the last one's dot, which every device lacks that lacks an earlier one. The values of a key

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::map::records::{BLOCKS, Cursor, Dots, Header, damaged};
+use crate::map::records::{self, BLOCKS, Cursor, Dots, Header, damaged, dot_key};
 use crate::map::{Error, Storage, Writer, writer};
 use crate::{Dot, MAX_COUNTER, Run};
 
@@ -26,6 +26,10 @@ pub(super) struct BlockId {
 impl BlockId {
     pub(super) fn of(dot: &Dot<Writer>) -> Self {
         Self { writer: dot.actor, number: dot.counter / DOTS }
+    }
+
+    pub(super) fn read(self, storage: &dyn Storage) -> Result<Block, Error> {
+        Ok(records::get(storage, &dot_key(BLOCKS, self.writer, self.number))?.unwrap_or_default())
     }
 
     /// Returns the numbers of the blocks that have these counters.

@@ -92,12 +92,15 @@ impl Writes<'_> {
             }
             replaced.extend(note.replaced);
         }
+        // Each replaced dot counts, however few intervals they make, because its record stays in the index.
+        let log_length = self.header.log_length.saturating_add(replaced.len() as u64);
         for (dot, replaced) in entries.chunks(JOINED_ENTRIES).map(answer::join) {
             self.log(&dot, &replaced)?;
         }
+        self.header.log_length = log_length;
         replaced.sort_unstable();
         for (dot, hash) in replaced {
-            self.unindex(&dot, hash)?;
+            self.mark_dead(&dot, hash)?;
         }
         self.close_block()
     }

@@ -5,7 +5,7 @@
 //! h                      Header
 //! w dot                  Counters of a writer; the dot's counter is 0
 //! r key                  Row
-//! d dot                  Indexed: where a live dot is
+//! d dot                  Indexed: where a live dot is, or one that the log names was
 //! b dot                  Block: which of 128 dots are live; the dot's counter is the block's number
 //! l dot                  the log: the dots that this write has replaced
 //! t device               Transfer: an unfinished sync from that device
@@ -153,7 +153,7 @@ impl Row {
     }
 }
 
-/// The record of a live dot.
+/// The record of a live dot. If this device replaces the dot, it stays until the log is truncated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Indexed {
     pub(super) key: ByteBuf,

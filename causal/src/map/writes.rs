@@ -17,7 +17,7 @@ use crate::map::writer::take_nonce;
 use crate::map::{Error, Storage, Writer};
 use crate::{ActorId, Dot};
 
-/// The log is truncated when it has more intervals than this, and than a sixteenth of the number of values.
+/// The log is truncated when it is longer than this, and than a sixteenth of the number of values.
 const LOG_LENGTH: u64 = 10_000;
 
 /// Rolls back when it is dropped without a commit, also in a panic.
@@ -131,7 +131,7 @@ impl<'s> Writes<'s> {
             Some(open) => open,
             None => {
                 self.close_block()?;
-                let stored = records::get(self.storage(), &dot_key(BLOCKS, id.writer, id.number))?.unwrap_or_default();
+                let stored = id.read(self.storage())?;
                 OpenBlock { id, stored, block: stored }
             }
         };
@@ -203,9 +203,8 @@ impl<'s> Writes<'s> {
         self.header.values = self.header.values.saturating_sub((before - row.0.len()) as u64);
     }
 
-    /// Removes a dot from the index and its block.
-    pub(super) fn unindex(&mut self, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
-        self.delete(&dot_key(INDEX, dot.actor, dot.counter))?;
+    /// Removes a dot from its block. Its record in the index can stay until the log is truncated, which deletes several in each page.
+    pub(super) fn mark_dead(&mut self, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
         let block = self.block(dot)?;
         block.live &= !Block::bit(dot);
         block.hash ^= hash;
@@ -267,8 +266,13 @@ impl<'s> Writes<'s> {
             while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
                 let mut row = self.row(&indexed.key)?;
                 let dot = Dot { actor, counter };
+                self.delete(&dot_key(INDEX, actor, counter))?;
+                // This device has replaced it already.
+                if self.block(&dot)?.live & Block::bit(&dot) == 0 && !row.dots().contains(&dot) {
+                    continue;
+                }
                 self.discard(&mut row, &dot, indexed.hash);
-                self.unindex(&dot, indexed.hash)?;
+                self.mark_dead(&dot, indexed.hash)?;
                 self.set_row(&indexed.key, &row)?;
                 changed(&indexed.key);
             }
@@ -285,10 +289,18 @@ impl<'s> Writes<'s> {
     pub(super) fn truncate_log(&mut self) -> Result<(), Error> {
         let mut last = BTreeMap::new();
         let mut cursor = Cursor::below(&[LOG]);
-        while let Some((id, _)) = cursor.next_record(self.storage())? {
+        let mut replaced = Vec::new();
+        while let Some((id, bytes)) = cursor.next_record(self.storage())? {
             let (writer, counter) = records::parse_dot_key(&id)?;
+            // A damaged entry only leaves records that no read needs.
+            let dots: Dots = records::decode(&id, &bytes).unwrap_or_default();
+            replaced.extend(dots.runs().map(|(writer, run)| (*writer, run)));
             self.delete(&id)?;
             last.insert(writer, counter);
+        }
+        replaced.sort_unstable_by_key(|(writer, run)| (*writer, run.first));
+        for (writer, run) in replaced {
+            self.delete_all(Cursor::over(INDEX, writer, run))?;
         }
         for (writer, counter) in last {
             self.advance(writer, Counters { seen: counter, truncated: counter })?;

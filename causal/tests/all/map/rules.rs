@@ -193,7 +193,7 @@ fn log_is_bounded_without_any_peer() {
     pull(&mut laptop, &phone);
     phone.remove(key(0)).unwrap();
     phone.transaction(|map| (0..10_300).try_for_each(|version| map.put(key(1), version))).unwrap();
-    assert_eq!(phone.storage().count(b'l'), 0);
+    assert_eq!([phone.storage().count(b'l'), phone.storage().count(b'd')], [0, 1]);
     pull(&mut laptop, &phone);
     assert_eq!(contents(&laptop), contents(&phone));
 }
