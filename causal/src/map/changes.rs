@@ -31,6 +31,7 @@ pub struct Changes<K, V> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a message has one")]
 pub(super) enum Scope {
     /// From or for 0.6.0: the whole rows that have one of these dots.
     News(Dots),

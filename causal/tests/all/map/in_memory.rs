@@ -106,7 +106,6 @@ fn first_version_stores_and_relays_what_it_does_not_know_and_replaces_only_what_
 }
 
 #[test]
-#[expect(clippy::option_option, reason = "CBOR has one null")]
 fn any_ordered_key_and_a_value_that_cbor_cannot_hold_arrive() {
     let [mut phone, mut laptop] =
         [(); 2].map(|()| ReplicatedMap::<(char, usize), Option<Option<u8>>>::open_with(nonce(), None, []).unwrap());
