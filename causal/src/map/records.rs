@@ -1,10 +1,11 @@
 //! The records of a map in its storage. FORMAT.md specifies them.
 //!
 //! ```text
+//! g counter              Note: a write in the journal
 //! h                      Header
 //! w dot                  Counters of a writer; the dot's counter is 0
 //! r key                  Row
-//! d dot                  Indexed: where a live dot is
+//! d dot                  Indexed: where a live dot is, or one that the log names was
 //! b dot                  Block: which of 128 dots are live; the dot's counter is the block's number
 //! l dot                  the log: the dots that this write has replaced
 //! t device               Transfer: an unfinished sync from that device
@@ -21,13 +22,15 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::map::on_disk::error::printable;
+use crate::map::error::printable;
 use crate::map::{Error, Record, Storage, Writer, writer};
 use crate::{ActorId, CausalContext, Dot, MAX_COUNTER, Run};
 
-/// The version of the records and the messages.
-pub(super) const VERSION: u8 = 1;
+/// The version of the records. The first had no journal.
+const VERSION: u8 = 2;
 
+/// It sorts just before the header, so that a put finds both in one page.
+pub(super) const JOURNAL: u8 = b'g';
 pub(super) const HEADER: u8 = b'h';
 pub(super) const WRITERS: u8 = b'w';
 pub(super) const ROWS: u8 = b'r';
@@ -53,18 +56,32 @@ pub(super) struct Header {
     pub(super) writers_hash: u64,
     pub(super) values: u64,
     pub(super) log_length: u64,
+    pub(super) journal_length: u64,
 }
 
 impl Header {
     pub(super) fn new(name: &str, device: ActorId) -> Self {
         let name = name.into();
-        Self { version: VERSION, name, device, latest: None, values_hash: 0, writers_hash: 0, values: 0, log_length: 0 }
+        Self {
+            version: VERSION,
+            name,
+            device,
+            latest: None,
+            values_hash: 0,
+            writers_hash: 0,
+            values: 0,
+            log_length: 0,
+            journal_length: 0,
+        }
     }
 
     pub(super) fn find(storage: &dyn Storage) -> Result<Option<Self>, Error> {
         let Some(bytes) = storage.get(&[HEADER]).map_err(Error::Storage)? else { return Ok(None) };
         match checked(&[HEADER], &bytes)? {
             [version, ..] if *version > VERSION => Err(Error::NewerFormat(*version)),
+            [1, fields @ ..] => {
+                postcard::from_bytes(&[&[VERSION], fields, &[0]].concat()).map(Some).map_err(|_| damaged(&[HEADER]))
+            }
             _ => decode(&[HEADER], &bytes).map(Some),
         }
     }
@@ -136,7 +153,7 @@ impl Row {
     }
 }
 
-/// The record of a live dot.
+/// The record of a live dot. If this device replaces the dot, it stays until the log is truncated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Indexed {
     pub(super) key: ByteBuf,
@@ -206,7 +223,10 @@ pub(super) fn checksum(id: &[u8], value: &[u8]) -> [u8; 4] {
 }
 
 pub(super) fn to_postcard(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_vec(value).expect("the map's own types can be serialized")
+    // Most records then need one allocation.
+    let mut bytes = Vec::with_capacity(256);
+    postcard::to_extend(value, &mut bytes).expect("the map's own types can be serialized");
+    bytes
 }
 
 pub(super) fn encode(id: &[u8], value: &impl Serialize) -> Vec<u8> {

@@ -7,15 +7,17 @@ use alloc::vec::Vec;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
-use crate::map::on_disk::blocks::{Block, BlockId};
-use crate::map::on_disk::records::{
+use crate::map::blocks::{Block, BlockId};
+use crate::map::journal::Note;
+use crate::map::message::Page;
+use crate::map::records::{
     self, BLOCKS, Counters, Cursor, Dots, HEADER, Header, INDEX, Indexed, LOG, Row, WRITERS, damaged, dot_key, row_key,
 };
 use crate::map::writer::take_nonce;
 use crate::map::{Error, Storage, Writer};
 use crate::{ActorId, Dot};
 
-/// The log is truncated when it has more intervals than this, and than a sixteenth of the number of values.
+/// The log is truncated when it is longer than this, and than a sixteenth of the number of values.
 const LOG_LENGTH: u64 = 10_000;
 
 /// Rolls back when it is dropped without a commit, also in a panic.
@@ -61,6 +63,8 @@ pub(super) struct Writes<'s> {
     pub(super) header: Header,
     stored_header: Header,
     open_block: Option<OpenBlock>,
+    /// The end of the journal, which is not stored yet.
+    pub(super) notes: Vec<Note>,
 }
 
 impl<'s> Writes<'s> {
@@ -78,12 +82,20 @@ impl<'s> Writes<'s> {
     }
 
     pub(super) fn begin(storage: &'s mut dyn Storage) -> Result<Self, Error> {
+        let mut writes = Self::begin_unsettled(storage)?;
+        writes.settle()?;
+        Ok(writes)
+    }
+
+    /// Begins a transaction that reads neither the index nor the blocks.
+    pub(super) fn begin_unsettled(storage: &'s mut dyn Storage) -> Result<Self, Error> {
         let open = Open::begin(storage)?;
         let header = Header::read(open.storage)?;
-        Ok(Self { open, stored_header: header.clone(), header, open_block: None })
+        Ok(Self { open, stored_header: header.clone(), header, open_block: None, notes: Vec::new() })
     }
 
     pub(super) fn commit(mut self) -> Result<(), Error> {
+        self.store_notes()?;
         self.close_block()?;
         if self.header.log_length > LOG_LENGTH.max(self.header.values / 16) {
             self.truncate_log()?;
@@ -119,14 +131,14 @@ impl<'s> Writes<'s> {
             Some(open) => open,
             None => {
                 self.close_block()?;
-                let stored = records::get(self.storage(), &dot_key(BLOCKS, id.writer, id.number))?.unwrap_or_default();
+                let stored = id.read(self.storage())?;
                 OpenBlock { id, stored, block: stored }
             }
         };
         Ok(&mut self.open_block.insert(open).block)
     }
 
-    fn close_block(&mut self) -> Result<(), Error> {
+    pub(super) fn close_block(&mut self) -> Result<(), Error> {
         let Some(OpenBlock { id, stored, block }) = self.open_block.take() else { return Ok(()) };
         let id = dot_key(BLOCKS, id.writer, id.number);
         if block == stored {
@@ -148,6 +160,7 @@ impl<'s> Writes<'s> {
 
     /// Removes the values of a row that cannot be read, and returns their dots. Only a scan of the whole index finds those.
     pub(super) fn remove_damaged_row(&mut self, key: &[u8]) -> Result<Dots, Error> {
+        self.settle()?;
         let mut dots = Dots::new();
         let mut cursor = Cursor::below(&[INDEX]);
         while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
@@ -163,46 +176,62 @@ impl<'s> Writes<'s> {
         if row.0.is_empty() { self.delete(&row_key(key)) } else { self.set(&row_key(key), row) }
     }
 
-    /// Adds a value to a row, which the caller then stores. `indexed` is the hash of the values that the dot has already.
-    pub(super) fn insert(
-        &mut self,
-        key: &[u8],
-        row: &mut Row,
-        (dot, value): (Dot<Writer>, ByteBuf),
-        indexed: u64,
-    ) -> Result<(), Error> {
+    /// Adds a value to a row, which the caller then stores. Returns its hash, for [`Self::index`].
+    pub(super) fn insert(&mut self, key: &[u8], row: &mut Row, (dot, value): (Dot<Writer>, ByteBuf)) -> u64 {
         let hash = records::value_hash(&dot, key, &value);
-        self.set(&dot_key(INDEX, dot.actor, dot.counter), &Indexed { key: key.to_vec().into(), hash: indexed ^ hash })?;
-        let block = self.block(&dot)?;
-        block.live |= Block::bit(&dot);
-        block.hash ^= hash;
         self.header.values_hash ^= hash;
         self.header.values = self.header.values.saturating_add(1);
         row.0.push((dot, value));
         row.0.sort();
+        hash
+    }
+
+    /// Adds a value to the index and its block. `indexed` is the hash of the values that the dot has already.
+    pub(super) fn index(&mut self, dot: &Dot<Writer>, key: ByteBuf, hash: u64, indexed: u64) -> Result<(), Error> {
+        self.set(&dot_key(INDEX, dot.actor, dot.counter), &Indexed { key, hash: indexed ^ hash })?;
+        let block = self.block(dot)?;
+        block.live |= Block::bit(dot);
+        block.hash ^= hash;
         Ok(())
     }
 
     /// Removes the values of a dot from a row, which the caller then stores. `hash` is that of those values.
-    pub(super) fn discard(&mut self, row: &mut Row, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
-        self.delete(&dot_key(INDEX, dot.actor, dot.counter))?;
-        let block = self.block(dot)?;
-        block.live &= !Block::bit(dot);
-        block.hash ^= hash;
+    pub(super) fn discard(&mut self, row: &mut Row, dot: &Dot<Writer>, hash: u64) {
         self.header.values_hash ^= hash;
         let before = row.0.len();
         row.0.retain(|(other, _)| other != dot);
         self.header.values = self.header.values.saturating_sub((before - row.0.len()) as u64);
+    }
+
+    /// Removes a dot from its block. Its record in the index can stay until the log is truncated, which deletes several in each page.
+    pub(super) fn mark_dead(&mut self, dot: &Dot<Writer>, hash: u64) -> Result<(), Error> {
+        let block = self.block(dot)?;
+        block.live &= !Block::bit(dot);
+        block.hash ^= hash;
+        Ok(())
+    }
+
+    /// Takes in a page of another device, and calls `changed` with the keys whose values change. `seen` is this device's clock.
+    pub(super) fn apply(&mut self, seen: &Dots, page: Page, changed: &mut dyn FnMut(&[u8])) -> Result<(), Error> {
+        // Another sync may have brought some of these dots meanwhile.
+        let live: Dots = page.values.iter().map(|value| value.dot).collect();
+        self.remove_values(&page.covered.intersection(seen).minus(&live), changed)?;
+        for value in page.values {
+            if self.merge_value(seen, &value.key, (value.dot, value.bytes))? {
+                changed(&value.key);
+            }
+        }
+        for (dot, replaced) in &page.log {
+            self.remove_values(replaced, changed)?;
+            if !seen.contains(dot) {
+                self.log(dot, replaced)?;
+            }
+        }
         Ok(())
     }
 
     /// Adds a value of another device, and returns whether it was new. A dot of `seen` that is not live was replaced here.
-    pub(super) fn merge_value(
-        &mut self,
-        seen: &Dots,
-        key: &[u8],
-        value: (Dot<Writer>, ByteBuf),
-    ) -> Result<bool, Error> {
+    fn merge_value(&mut self, seen: &Dots, key: &[u8], value: (Dot<Writer>, ByteBuf)) -> Result<bool, Error> {
         let dot = value.0;
         let mut indexed = 0;
         if self.block(&dot)?.live & Block::bit(&dot) != 0 {
@@ -224,7 +253,8 @@ impl<'s> Writes<'s> {
         if indexed != 0 && !row.dots().contains(&dot) {
             return Err(damaged(&row_key(key)));
         }
-        self.insert(key, &mut row, value, indexed)?;
+        let hash = self.insert(key, &mut row, value);
+        self.index(&dot, key.to_vec().into(), hash, indexed)?;
         self.set_row(key, &row)?;
         Ok(true)
     }
@@ -235,7 +265,14 @@ impl<'s> Writes<'s> {
             let mut cursor = Cursor::over(INDEX, *writer, run);
             while let Some((actor, counter, indexed)) = cursor.next_by_dot::<Indexed>(self.storage())? {
                 let mut row = self.row(&indexed.key)?;
-                self.discard(&mut row, &Dot { actor, counter }, indexed.hash)?;
+                let dot = Dot { actor, counter };
+                self.delete(&dot_key(INDEX, actor, counter))?;
+                // This device has replaced it already.
+                if self.block(&dot)?.live & Block::bit(&dot) == 0 && !row.dots().contains(&dot) {
+                    continue;
+                }
+                self.discard(&mut row, &dot, indexed.hash);
+                self.mark_dead(&dot, indexed.hash)?;
                 self.set_row(&indexed.key, &row)?;
                 changed(&indexed.key);
             }
@@ -252,10 +289,18 @@ impl<'s> Writes<'s> {
     pub(super) fn truncate_log(&mut self) -> Result<(), Error> {
         let mut last = BTreeMap::new();
         let mut cursor = Cursor::below(&[LOG]);
-        while let Some((id, _)) = cursor.next_record(self.storage())? {
+        let mut replaced = Vec::new();
+        while let Some((id, bytes)) = cursor.next_record(self.storage())? {
             let (writer, counter) = records::parse_dot_key(&id)?;
+            // A damaged entry only leaves records that no read needs.
+            let dots: Dots = records::decode(&id, &bytes).unwrap_or_default();
+            replaced.extend(dots.runs().map(|(writer, run)| (*writer, run)));
             self.delete(&id)?;
             last.insert(writer, counter);
+        }
+        replaced.sort_unstable_by_key(|(writer, run)| (*writer, run.first));
+        for (writer, run) in replaced {
+            self.delete_all(Cursor::over(INDEX, writer, run))?;
         }
         for (writer, counter) in last {
             self.advance(writer, Counters { seen: counter, truncated: counter })?;
@@ -275,6 +320,7 @@ impl<'s> Writes<'s> {
 
     /// Moves the header's writer to its own record.
     pub(super) fn retire_writer(&mut self) -> Result<(), Error> {
+        self.settle()?;
         match self.header.latest.take() {
             Some(latest) => self.advance(latest.actor, Counters { seen: latest.counter, truncated: 0 }),
             None => Ok(()),

@@ -4,16 +4,16 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::clock::latest_starts;
-use crate::map::on_disk::blocks::{self, Block, BlockId, PARTS, Range};
-use crate::map::on_disk::message::{
+use crate::map::blocks::{self, Block, BlockId, PARTS, Range};
+use crate::map::clock::{Boundaries, latest_starts};
+use crate::map::message::{
     Answer, Content, MAX_MESSAGE_BYTES, MAX_RANGES, Message as _, Page, Partial, Piece, RangeContent, Request, Value,
 };
-use crate::map::on_disk::records::{
+use crate::map::records::{
     BLOCKS, Cursor, Dots, Header, History, INDEX, Indexed, LOG, Row, damaged, row_key, to_postcard, value_hash,
 };
-use crate::map::on_disk::storage::in_snapshot;
-use crate::map::{Clock, Error, ReplicatedMap, Storage, Writer};
+use crate::map::storage::in_snapshot;
+use crate::map::{Clock, Error, ReplicatedMap, Storage, Writer, journal};
 use crate::{ActorId, Dot, Run};
 
 /// An upper bound for the bytes of a dot or an interval in a page, with the lengths around it.
@@ -39,7 +39,7 @@ fn answer(storage: &dyn Storage, request_bytes: &[u8]) -> Result<Vec<u8>, Error>
     let mut answer = Answer {
         sender: header.device,
         request: xxh3_64(request_bytes),
-        clock: Clock::default(),
+        clock: Clock::fold(&Dots::new(), &Boundaries::new()),
         values_hash: header.values_hash,
         content: Content::Hello,
     };
@@ -58,6 +58,7 @@ fn answer(storage: &dyn Storage, request_bytes: &[u8]) -> Result<Vec<u8>, Error>
     }
     answer.clock = Clock::fold(&history.seen, &theirs.boundaries);
 
+    let storage = &journal::settled(storage)?;
     if let Request::Compare { ranges, .. } = &request {
         answer.content = Content::Ranges(describe(storage, &header, ranges)?);
     } else if let Request::Fetch { again, partial, .. } = &request {
@@ -101,9 +102,10 @@ fn piece(page: &[u8], partial: Option<Partial>, room: usize, unlogged: Dots) -> 
 }
 
 /// Returns the first of the wanted changes that fit into `room` bytes, and at least one.
-fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error> {
+pub(super) fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error> {
     let mut page = Page::default();
     let mut size = 0;
+    let (mut block, mut has_skipped) = (None, false);
     for (writer, run) in wanted.runs() {
         size += DOT_BYTES;
         let mut covered = run;
@@ -118,7 +120,12 @@ fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error
             let dot = Dot::new(*writer, counter);
             let mut values = Vec::new();
             if let Some((_, _, indexed)) = next_live.take_if(|it| it.1 == counter) {
-                values = values_of(storage, dot, &indexed)?;
+                // The index keeps a dot that this device has replaced until the log is truncated.
+                if is_live(storage, &dot, &mut block)? {
+                    values = values_of(storage, dot, &indexed)?;
+                } else {
+                    has_skipped = true;
+                }
                 next_live = index.next_by_dot(storage)?;
             }
             let mut replaced = None;
@@ -155,12 +162,26 @@ fn page(storage: &dyn Storage, wanted: &Dots, room: usize) -> Result<Page, Error
             break;
         }
     }
+    // A lost block would look the same.
+    if has_skipped {
+        blocks::summarize(storage, &Header::read(storage)?, &[])?;
+    }
     Ok(page)
+}
+
+/// Returns whether a dot's block has it. `last` is the block that was read before.
+fn is_live(storage: &dyn Storage, dot: &Dot<Writer>, last: &mut Option<(BlockId, Block)>) -> Result<bool, Error> {
+    let id = BlockId::of(dot);
+    let block = match *last {
+        Some((last_id, block)) if last_id == id => block,
+        _ => last.insert((id, id.read(storage)?)).1,
+    };
+    Ok(block.live & Block::bit(dot) != 0)
 }
 
 /// Joins entries of one writer under the last one's dot, which every device lacks that lacks an earlier one. The values of a key
 /// that was written again and again then cost an interval, and not an entry each.
-fn join(entries: &[(Dot<Writer>, Dots)]) -> (Dot<Writer>, Dots) {
+pub(super) fn join(entries: &[(Dot<Writer>, Dots)]) -> (Dot<Writer>, Dots) {
     let mut joined = Dots::new();
     for (_, replaced) in entries {
         joined.union(replaced);

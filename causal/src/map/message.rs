@@ -13,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::on_disk::blocks::{Block, BlockId, PARTS, Range};
-use crate::map::on_disk::records::{Dots, VERSION, to_postcard};
+use crate::map::blocks::{Block, BlockId, PARTS, Range};
+use crate::map::records::{Dots, to_postcard};
 use crate::map::{Clock, Error, Writer};
 use crate::{ActorId, Dot};
+
+const VERSION: u8 = 1;
 
 /// The greatest size of a message. A larger value is sent in pieces.
 ///

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::map::on_disk::records::{BLOCKS, Cursor, Header, damaged};
+use crate::map::records::{self, BLOCKS, Cursor, Dots, Header, damaged, dot_key};
 use crate::map::{Error, Storage, Writer, writer};
 use crate::{Dot, MAX_COUNTER, Run};
 
@@ -26,6 +26,10 @@ pub(super) struct BlockId {
 impl BlockId {
     pub(super) fn of(dot: &Dot<Writer>) -> Self {
         Self { writer: dot.actor, number: dot.counter / DOTS }
+    }
+
+    pub(super) fn read(self, storage: &dyn Storage) -> Result<Block, Error> {
+        Ok(records::get(storage, &dot_key(BLOCKS, self.writer, self.number))?.unwrap_or_default())
     }
 
     /// Returns the numbers of the blocks that have these counters.
@@ -60,6 +64,12 @@ impl Block {
     pub(super) fn bit(dot: &Dot<Writer>) -> u128 {
         1 << (dot.counter % DOTS)
     }
+}
+
+/// Returns all dots that have a value.
+pub(super) fn live_dots(storage: &dyn Storage, header: &Header) -> Result<Dots, Error> {
+    let all = summarize(storage, header, &[(Range::default(), usize::MAX)])?;
+    Ok(all.into_iter().flat_map(|summary| summary.blocks).flat_map(|(id, block)| id.dots(block.live)).collect())
 }
 
 /// The blocks whose positions begin with the same `depth` hexadecimal digits as `first`. The default has all blocks.
