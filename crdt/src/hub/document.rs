@@ -2,9 +2,13 @@
 //!
 //! ```text
 //! part = 00 change ..  |  01 version snapshot  |  02 counted (version snapshot) version snapshot
+//!      | 02 counted (version snapshot) 00 removed records
 //! ```
 //! A key can be created as JSON and as a typed document at once. Neither is lost: each has its own state, and goes on
-//! syncing with its devices. The last form of a part has both, the JSON first.
+//! syncing with its devices. The third form of a part has both, the JSON first.
+//!
+//! The last form is JSON with its [removed records](crate::types::json::removed_records). Releases up to 0.6.0 read it as the third
+//! with an empty typed version, and so skip the records.
 
 use std::sync::OnceLock;
 
@@ -14,7 +18,7 @@ use serde_json::Value;
 use crate::bytes::{put_counted, type_hash};
 use crate::durable::minter;
 use crate::hub::json_change::CheckedEdit;
-use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts};
+use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts, Snapshot};
 use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::review::Review;
@@ -155,7 +159,8 @@ impl Hub {
     #[must_use]
     pub fn json_bytes(&self) -> usize {
         let copies = [self.view.get().map(|(json, _)| json), self.repaired.get().and_then(Option::as_ref)];
-        self.json.state().heap_bytes() + copies.into_iter().flatten().map(Json::heap_bytes).sum::<usize>()
+        let copies_bytes: usize = copies.into_iter().flatten().map(Json::heap_bytes).sum();
+        self.json.state().heap_bytes() + copies_bytes + self.json.removed.heap_bytes()
     }
 
     /// Makes the hub the join of these parts, and merges only what it lacks. Returns for each part whether the hub now
@@ -174,11 +179,13 @@ impl Hub {
                         kind.changes.push((change, at));
                     }
                 }
-                [SNAPSHOT] => json.snapshots.push((Version::read(from)?, from.rest())),
+                [SNAPSHOT] => json.snapshots.push(Snapshot::from_bytes(from.rest())?),
                 [SNAPSHOTS] => {
-                    let first = &mut Reader::new(from.counted()?);
-                    json.snapshots.push((Version::read(first)?, first.rest()));
-                    typed.snapshots.push((Version::read(from)?, from.rest()));
+                    let mut first = Snapshot::from_bytes(from.counted()?)?;
+                    let second = Snapshot::from_bytes(from.rest())?;
+                    first.removed = second.unused_bytes();
+                    json.snapshots.push(first);
+                    typed.snapshots.push(second);
                 }
                 [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
             }
@@ -191,15 +198,42 @@ impl Hub {
         self.typed.load(typed, &mut includes).map(|()| includes)
     }
 
-    /// Encodes everything as one part, which replaces those that the hub includes.
+    /// Encodes everything as one part, which replaces those that the hub includes. It has the
+    /// [removed records](Self::has_removed_records) too, unless the document is also typed.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        if !self.has_typed() {
+        if !self.has_typed() && !self.has_removed_records() {
             return [vec![SNAPSHOT], self.json.snapshot()].concat();
         }
         let mut part = vec![SNAPSHOTS];
         put_counted(&self.json.snapshot(), &mut part);
-        [part, self.typed.snapshot()].concat()
+        if self.has_typed() {
+            return [part, self.typed.snapshot()].concat();
+        }
+        Version::default().write(&mut part);
+        self.json.removed.write(&mut part);
+        part
+    }
+
+    /// Returns whether it keeps the contents of removed elements and records. If another node has edited one meanwhile, the
+    /// conflict then has it whole. No device is sent them otherwise, and no export has them.
+    ///
+    /// They stay until they have [aged](Self::age_removed_records), are [forgotten](Self::forget_removed_records), or a
+    /// compaction has [`Horizon::Now`].
+    #[must_use]
+    pub fn has_removed_records(&self) -> bool {
+        !self.json.removed.is_empty()
+    }
+
+    /// Forgets the removed records that it had at the last call. Call it once it has loaded all edits that are concurrent with the
+    /// parts of that time.
+    pub fn age_removed_records(&mut self) {
+        self.json.removed.age();
+    }
+
+    /// Forgets all removed records.
+    pub fn forget_removed_records(&mut self) {
+        std::mem::take(&mut self.json.removed);
     }
 
     /// Joins parts that are [`Part::Changes`] into one.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use causal::{ActorId, CausalContext, DecodeError};
+use causal::{ActorId, CausalContext, DecodeError, Reader};
 
 use crate::durable::minter;
 use crate::hub::content::Synced;
@@ -16,6 +16,7 @@ use crate::kernel::stable::Keep;
 use crate::kernel::store::Purpose;
 use crate::kernel::twins::{Retired, held};
 use crate::sync::history::{Advance, Head, History};
+use crate::types::json::removed_records::{Removal, RemovedRecords};
 use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
 
 /// The first byte of a part that has changes.
@@ -65,13 +66,35 @@ pub enum Horizon<'m> {
 #[derive(Default)]
 pub(super) struct Parts<'p> {
     pub(super) changes: Vec<(Change, usize)>,
-    pub(super) snapshots: Vec<(Version, &'p [u8])>,
+    pub(super) snapshots: Vec<Snapshot<'p>>,
+}
+
+/// A snapshot in a stored part.
+pub(super) struct Snapshot<'p> {
+    version: Version,
+    state: &'p [u8],
+    /// The encoding of its [`RemovedRecords`], if it has any.
+    pub(super) removed: Option<&'p [u8]>,
+}
+
+impl<'p> Snapshot<'p> {
+    /// Reads what [`Merged::snapshot`] has written.
+    pub(super) fn from_bytes(bytes: &'p [u8]) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        Ok(Self { version: Version::read(from)?, state: from.rest(), removed: None })
+    }
+
+    /// Returns the bytes in the place of its state if its version is empty. No release decodes those as a state.
+    pub(super) fn unused_bytes(&self) -> Option<&'p [u8]> {
+        self.version.is_empty().then_some(self.state)
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Merged<C: Synced> {
     replica: Replica<C>,
     history: History<ActorId>,
+    pub(super) removed: RemovedRecords,
     /// While it is there, each merge and repair adds its changes.
     pub(super) review: Option<Review>,
 }
@@ -79,7 +102,8 @@ pub(super) struct Merged<C: Synced> {
 impl<C: Synced> Default for Merged<C> {
     fn default() -> Self {
         let replica = Replica::new(minter::<C>(ActorId(0), &State::new()));
-        Self { replica, history: History::new(Version::default(), Vec::new()), review: None }
+        let history = History::new(Version::default(), Vec::new());
+        Self { replica, history, removed: RemovedRecords::default(), review: None }
     }
 }
 
@@ -104,7 +128,7 @@ impl<C: Synced> Merged<C> {
             let head = change.head();
             (head.at_ms, change.actor, head.count, head.hash)
         });
-        snapshots.iter().for_each(|(version, _)| stored.join(version));
+        snapshots.iter().for_each(|snapshot| stored.join(&snapshot.version));
         for (change, _) in &changes {
             if stored.of(&change.actor) == change.after {
                 stored.raise(&change.actor, change.head());
@@ -120,7 +144,7 @@ impl<C: Synced> Merged<C> {
         if is_cached && has_edited_removed {
             let mut fresh = Self::default();
             fresh.merge_parts(&parts, includes)?;
-            // They do not if a snapshot has the removal. Then only this replica may still know the contents.
+            // They may not if a snapshot has the removal. Then only this replica may still know the contents.
             if !self.needs_repair() || fresh.replica.findings.journal.has_removals_of(&self.replica.findings.journal) {
                 *self = fresh;
             }
@@ -130,11 +154,15 @@ impl<C: Synced> Merged<C> {
 
     /// Merges what it lacks of parts whose changes are sorted. Returns whether a change has written inside a removed value.
     fn merge_parts(&mut self, parts: &Parts<'_>, includes: &mut [bool]) -> Result<bool, DecodeError> {
-        for (version, snapshot) in &parts.snapshots {
-            if !version.beyond(&self.history.version).is_empty() {
-                self.join(version.clone(), State::from_snapshot(snapshot)?);
+        for snapshot in &parts.snapshots {
+            if !snapshot.version.beyond(&self.history.version).is_empty() {
+                self.join(snapshot.version.clone(), State::from_snapshot(snapshot.state)?);
+                if let Some(removed) = snapshot.removed {
+                    self.removed.read(&mut Reader::new(removed), 0)?;
+                }
             }
         }
+        let mut has_recalled = false;
         let mut has_edited_removed = false;
         for (change, at) in &parts.changes {
             let head = self.history.version.of(&change.actor);
@@ -145,12 +173,33 @@ impl<C: Synced> Merged<C> {
                 if self.replica.state_mut().check(&delta).is_ok() {
                     if let (Some(ours), Some(theirs)) = (self.state().as_json(), delta.touched().as_json()) {
                         has_edited_removed |= ours.has_removed_target_of(theirs);
+                        if !has_recalled && self.removed.may_be_edited_by(ours, theirs) {
+                            self.recall_removed();
+                            has_recalled = true;
+                        }
                     }
                     self.take(Advance::Change(change.clone()), &delta);
                 }
             }
         }
         Ok(has_edited_removed)
+    }
+
+    /// Gives the journal the removed records, before the merge of a change that may edit one.
+    fn recall_removed(&mut self) {
+        let mut journal = std::mem::take(&mut self.replica.findings.journal);
+        if let Some(json) = self.state().as_json() {
+            self.removed.recall(json, self.state().context(), &mut journal);
+        }
+        self.replica.findings.journal = journal;
+    }
+
+    /// Keeps the records that a delta is about to remove.
+    fn keep_removed(&mut self, delta: &Delta<C>) {
+        let state = self.replica.state();
+        if let (Some(ours), Some(theirs)) = (state.as_json(), delta.touched().as_json()) {
+            self.removed.keep(ours, theirs, &Removal::of(state, delta));
+        }
     }
 
     /// Returns a copy that has been [repaired](Self::repair), unless that would change nothing. O(n) after a merge that may
@@ -235,6 +284,7 @@ impl<C: Synced> Merged<C> {
             self.replica.findings.change_ms = Some(change.head().at_ms);
         }
         let before = self.review.as_mut().and_then(|review| review.begin(self.replica.state(), delta));
+        self.keep_removed(delta);
         self.replica.take_checked(delta);
         if let (Some(review), Some(before)) = (&mut self.review, before) {
             review.end(before, self.replica.state());
@@ -257,11 +307,14 @@ impl<C: Synced> Merged<C> {
         // The paths of the change are those of the repaired value.
         let before = self.needs_repair().then(|| (self.copy(), self.history.clone(), author.0));
         let repair = self.repair(author, wall_ms)?;
-        let edited = self.begin(author, wall_ms).and_then(|()| self.replica.try_edit(wall_ms, change));
+        let edited = self.begin(author, wall_ms).and_then(|()| self.replica.prepare(wall_ms, change));
         if let Some(before) = before.filter(|_| edited.is_err()) {
             (self.replica, self.history, author.0) = before;
         }
-        Ok(repair.and(self.record(author, wall_ms, &edited?.0)))
+        let (delta, ()) = edited?;
+        self.keep_removed(&delta);
+        self.replica.take(&delta);
+        Ok(repair.and(self.record(author, wall_ms, &delta)))
     }
 
     fn begin(&mut self, author: &Author, wall_ms: u64) -> Result<(), Error<ActorId>> {
@@ -311,7 +364,10 @@ impl<C: Synced> Merged<C> {
         version.raise(&actor, head);
         author.0 = Some((actor, head));
         self.history.forget(&version);
+        // The conflicts that a compaction drops are no removals to keep.
+        let removed = std::mem::take(&mut self.removed);
         self.take(Advance::Jump(version), &delta);
+        self.removed = if matches!(horizon, Horizon::Now) { RemovedRecords::default() } else { removed };
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
-use causal::{ActorBytes as _, ActorId, DecodeError, Dot, Reader, Reason};
+use causal::{ActorId, DecodeError, Reader, Reason};
 use sha2::{Digest as _, Sha256};
 
 use crate::bytes::{put_counted, put_varint};
@@ -94,28 +94,12 @@ impl Refusal {
         for place in &self.places {
             put_varint(place.len() as u64, out);
             for link in place {
-                match link {
-                    Link::Key(key) => {
-                        put_varint(0, out);
-                        put_counted(key.as_bytes(), out);
-                    }
-                    Link::Item(id) => {
-                        put_varint(id.counter, out);
-                        id.actor.write(out);
-                    }
-                }
+                link.write(out);
             }
         }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let read_link = |from: &mut Reader<'_>| -> Result<_, DecodeError> {
-            Ok(match from.varint()? {
-                0 => Link::Key(String::from_utf8_lossy(from.counted()?).as_ref().into()),
-                counter @ ..=causal::MAX_COUNTER => Link::Item(Dot::new(ActorId::read(from)?, counter)),
-                _ => return Err(from.refuse(Reason::NotCanonical)),
-            })
-        };
         let reason = String::from_utf8_lossy(from.counted()?).into();
         let mut places = Vec::new();
         while !from.rest().is_empty() {
@@ -124,7 +108,7 @@ impl Refusal {
             if len > crate::MAX_DEPTH.into() {
                 return Err(from.refuse(Reason::NotCanonical));
             }
-            places.push((0..len).map(|_| read_link(from)).collect::<Result<_, _>>()?);
+            places.push((0..len).map(|_| Link::read(from)).collect::<Result<_, _>>()?);
         }
         Ok(Self { reason, places })
     }

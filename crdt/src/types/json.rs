@@ -25,6 +25,8 @@ mod places;
 mod reinsertions;
 #[cfg(feature = "hub")]
 pub(crate) mod relocation;
+#[cfg(all(feature = "hub", any(unix, windows)))]
+pub(crate) mod removed_records;
 mod renames;
 #[cfg(feature = "hub")]
 pub(crate) mod replay;

@@ -147,6 +147,8 @@ struct StoredPart {
     has_all_lives: bool,
     /// Whether the hub has all of it.
     is_in_hub: bool,
+    /// The dots of its cell.
+    dots: Vec<Dot>,
 }
 
 impl StoredPart {
@@ -169,6 +171,8 @@ pub(crate) struct Document {
     pub(crate) has_devices: bool,
     records_devices: bool,
     mark: Option<Mark>,
+    /// The dots of the parts when the hub's removed records last aged.
+    aged_at: Vec<Dot>,
     /// What its conflicts hide, unless it has merged anything since the last edit of this node.
     hidden: Option<Vec<HiddenValue>>,
 }
@@ -212,15 +216,16 @@ impl Document {
         let damaged = |why: &dyn std::fmt::Display| failure(format!("a part of this document is damaged: {why}"));
         let anchors: Lives = found.of(CellKind::Document).map(|(life, _)| life.to_vec()).collect();
         let notes = found.of(CellKind::Note).filter(|(name, _)| is_part(name));
-        let values: Vec<_> = notes.filter_map(|(name, cell)| Some((name, reading::winner(&cell.live)?))).collect();
+        let values: Vec<_> =
+            notes.filter_map(|(name, cell)| Some((name, cell, reading::winner(&cell.live)?))).collect();
         let mut lives = anchors.clone();
         let mut live_parts = Vec::new();
         let mut dead_parts = Vec::new();
-        for (name, value) in &values {
+        for (name, cell, value) in &values {
             let (tags, part): (Lives, _) = postcard::take_from_bytes(value).map_err(|why| damaged(&why))?;
             if !tags.is_disjoint(&anchors) {
                 lives.extend(tags.iter().cloned());
-                live_parts.push((*name, tags, part));
+                live_parts.push((*name, *cell, tags, part));
             } else if tags.iter().all(|life| is_deleted(life)) {
                 dead_parts.push(ByteString::from(*name));
             }
@@ -231,13 +236,16 @@ impl Document {
         self.hidden = None;
         let parts: Vec<&[u8]> = live_parts.iter().map(|(.., part)| *part).collect();
         let includes = self.hub.load(&parts).map_err(|why| damaged(&why))?;
-        let stored = |((name, tags, part), is_included): ((&[u8], Lives, &[u8]), bool)| StoredPart {
-            name: name.to_vec(),
-            bytes: part.len(),
-            has_all_lives: tags == lives,
-            is_in_hub: is_included,
-        };
-        self.parts = live_parts.into_iter().zip(includes).map(stored).collect();
+        self.parts.clear();
+        for ((name, cell, tags, part), is_in_hub) in live_parts.into_iter().zip(includes) {
+            self.parts.push(StoredPart {
+                name: name.to_vec(),
+                bytes: part.len(),
+                has_all_lives: tags == lives,
+                is_in_hub,
+                dots: cell.live.dots().copied().collect(),
+            });
+        }
         self.lives = lives;
         self.dead_parts = dead_parts;
         self.anchors = anchors;
@@ -258,6 +266,9 @@ impl Document {
         limit: Limit,
         keys: &mut Keys<'_, '_>,
     ) -> Result<Result<(), Problem>, Failure> {
+        if keys.is_alone() {
+            self.hub.forget_removed_records();
+        }
         let needs_mark = match limit.horizon_ms.filter(|_| part != Part::None) {
             Some(horizon_ms) => self.compact_if_due((author, &mut part), horizon_ms, keys)?,
             None => false,
@@ -270,6 +281,14 @@ impl Document {
             _ => Some((SNAPSHOT, self.hub.snapshot())),
         };
         let room = limit.bytes.max(self.bytes() as u64);
+        // What was removed must not cause a compaction, nor keep a write from being stored.
+        if let Some((SNAPSHOT, snapshot)) = &mut written
+            && snapshot.len() as u64 > limit.bytes.min(limit.quota_bytes)
+            && self.hub.has_removed_records()
+        {
+            self.hub.forget_removed_records();
+            *snapshot = self.hub.snapshot();
+        }
         if let Some((_, snapshot)) = written.as_mut().filter(|(_, part)| part.len() as u64 > room) {
             self.compact_all(author, room, keys)?;
             *snapshot = self.hub.snapshot();
@@ -329,13 +348,14 @@ impl Document {
     ) -> Result<(), Failure> {
         let value = [&postcard::to_vec(&self.lives).map_err(failure)?, part].concat();
         let name = [&[PART, level][..], &xxh3_128(&value).to_le_bytes()].concat();
+        let dots = vec![keys.next_dot()];
         keys.write(key, &Write::Put(CellKind::Note, vec![(name.clone().into(), value.into())]))?;
         let old = replaced.into_iter().filter(|old| old.name != name).map(|old| ByteString(old.name));
         let removed: Vec<ByteString> = old.chain(self.dead_parts.drain(..)).collect();
         if !removed.is_empty() {
             keys.write(key, &Write::Remove(CellKind::Note, removed))?;
         }
-        self.parts.push(StoredPart { name, bytes: part.len(), has_all_lives: true, is_in_hub: true });
+        self.parts.push(StoredPart { name, bytes: part.len(), has_all_lives: true, is_in_hub: true, dots });
         Ok(())
     }
 

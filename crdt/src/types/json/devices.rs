@@ -1,9 +1,10 @@
 //! The operations on a [`Json`] that only devices and their nodes need.
 
-use causal::{Actor, CausalContext};
+use causal::{Actor, ActorBytes as _, ActorId, CausalContext, DecodeError, Dot, Reader, Reason};
 use serde_json::Value;
 
 use crate::btree::BTreeMap;
+use crate::bytes::{put_counted, put_varint};
 use crate::kernel::rebase::Rebase;
 use crate::kernel::repair::{Address, Link};
 use crate::types::json::atom::Atom;
@@ -19,6 +20,30 @@ pub(super) enum Touch {
     /// It has only edited the text. These are the characters that it has removed and inserted.
     #[cfg_attr(not(any(unix, windows)), expect(dead_code, reason = "only a node reads the characters"))]
     Text { removed: String, inserted: String },
+}
+
+impl Link<ActorId> {
+    /// Writes `00` and the name of a member, or the counter and the actor of an element.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Key(key) => {
+                put_varint(0, out);
+                put_counted(key.as_bytes(), out);
+            }
+            Self::Item(id) => {
+                put_varint(id.counter, out);
+                id.actor.write(out);
+            }
+        }
+    }
+
+    pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        match from.varint()? {
+            0 => Ok(Self::Key(String::from_utf8_lossy(from.counted()?).as_ref().into())),
+            counter @ ..=causal::MAX_COUNTER => Ok(Self::Item(Dot::new(ActorId::read(from)?, counter))),
+            _ => Err(from.refuse(Reason::NotCanonical)),
+        }
+    }
 }
 
 impl<A: Actor> Json<A> {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crdt::hub::Part;
 use crdt::hub::json_change::Change;
+use crdt::hub::{Horizon, Lives, Part};
 use crdt::{Conflict, ConflictKind, PathSegment};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-use crate::hub::{NOW_MS, Node};
+use crate::hub::{NOW_MS, Node, device};
 
 const RECORDS: usize = 6;
 
@@ -67,12 +67,16 @@ fn random_edit(mut record: Value, random: &mut Rng) -> (Vec<PathSegment>, Change
 
 /// Returns the nodes that the parts of both sides reach: the two sides, each with its own changes first, and a fresh one. Also
 /// returns the records that one side has removed, as the other has edited them.
+///
+/// Either side may store snapshots and restart. As between nodes, a snapshot replaces the parts that it includes on both sides.
 fn split(random: &mut Rng) -> ([Node; 3], BTreeMap<usize, Value>) {
     let mut first = Node::default();
     apply(&mut first, NOW_MS, &[], Change::Set(document()));
     if random.bool() {
         first.store(Part::Snapshot);
     }
+    let common = first.parts[0].clone();
+    let stores_snapshots = [random.bool(), random.bool()];
     let mut sides = [loaded(&first.parts), first];
     let mut contested = BTreeMap::new();
     for id in 0..RECORDS {
@@ -92,11 +96,22 @@ fn split(random: &mut Rng) -> ([Node; 3], BTreeMap<usize, Value>) {
                 contested.insert(id, find(editor, id).unwrap().1);
             }
         }
+        for (side, stores_snapshots) in sides.iter_mut().zip(stores_snapshots) {
+            if stores_snapshots && random.u8(..3) == 0 {
+                side.store(Part::Snapshot);
+            }
+            if random.u8(..4) == 0 {
+                *side = loaded(&side.parts);
+            }
+        }
     }
-    let news = [1, 0].map(|other| sides[other].parts[1..].to_vec());
+    let news = [1, 0].map(|other| sides[other].parts.clone());
     for (side, news) in sides.iter_mut().zip(news) {
+        if news[0] != common {
+            side.parts.retain(|part| *part != common);
+        }
         // A command may come between the arrivals of two parts.
-        for part in news {
+        for part in news.into_iter().filter(|part| *part != common) {
             side.parts.push(part);
             if random.u8(..3) == 0 {
                 side.load();
@@ -190,6 +205,7 @@ fn editing_node_keeps_the_whole_record_if_only_a_snapshot_has_its_removal() {
     let [mut editor, mut third] = [(); 2].map(|()| loaded(&remover.parts));
     let path = find(&remover, 0).unwrap().0;
     apply(&mut remover, NOW_MS + 1, &path, Change::Remove);
+    remover.hub.forget_removed_records();
     remover.store(Part::Snapshot);
     let mut whole = record(0);
     for (node, member) in [(&mut editor, "title"), (&mut third, "done")] {
@@ -204,6 +220,136 @@ fn editing_node_keeps_the_whole_record_if_only_a_snapshot_has_its_removal() {
     whole["tags"] = json!(["a", "b"]);
     editor.load();
     assert_eq!(editor.hub.all_conflicts()[0].values[1], whole);
+}
+
+/// Lets one node remove what another edits, and returns the remover and the editor's part. The edit sets the title of record 0.
+fn remover_and_edit(remove: impl FnOnce(&mut Node)) -> (Node, Vec<u8>) {
+    let mut remover = Node::default();
+    apply(&mut remover, NOW_MS, &[], Change::Set(document()));
+    // The record's array then has an anchor that is compacted.
+    let tags = [name("items"), PathSegment::Index(0), name("tags")];
+    apply(&mut remover, NOW_MS, &tags, Change::Insert(1, vec![json!("gone")]));
+    apply(&mut remover, NOW_MS, &[&tags[..], &[PathSegment::Index(1)]].concat(), Change::Remove);
+    remover.hub.compact(&mut remover.author, NOW_MS, Horizon::Now).unwrap();
+    remover.store(Part::Snapshot);
+    let mut editor = loaded(&remover.parts);
+    apply(&mut editor, NOW_MS + 2, &[name("items"), PathSegment::Index(0), name("title")], Change::Set(json!("Write")));
+    remove(&mut remover);
+    (remover, editor.parts.remove(1))
+}
+
+fn remove_first(node: &mut Node) {
+    apply(node, NOW_MS + 1, &[name("items"), PathSegment::Index(0)], Change::Remove);
+}
+
+/// Returns the record that a fresh node lists, given the remover's snapshot and the editor's part.
+fn listed(remover: &Node, edit: &[u8]) -> Value {
+    let mut conflicts = loaded(&[remover.hub.snapshot(), edit.to_vec()]).hub.all_conflicts();
+    assert_eq!(conflicts.len(), 1, "{conflicts:?}");
+    conflicts.remove(0).values.remove(1)
+}
+
+fn edited_record() -> Value {
+    let mut whole = record(0);
+    whole["title"] = json!("Write");
+    whole
+}
+
+#[test]
+fn snapshot_keeps_a_record_however_it_was_removed() {
+    let ways: [fn(&mut Node); 6] = [
+        remove_first,
+        |node| apply(node, NOW_MS + 1, &[name("items")], Change::Remove),
+        |node| apply(node, NOW_MS + 1, &[], Change::Set(json!({"items": [record(2)]}))),
+        |node| {
+            let [from, to] = [name("items"), name("done")].map(|array| [array, PathSegment::Index(0)]);
+            apply(node, NOW_MS + 1, &to[..1], Change::Set(json!([])));
+            node.hub.edit(&mut node.author, NOW_MS + 1, |root| root.move_value(&from, &to)).unwrap();
+            apply(node, NOW_MS + 1, &to, Change::Remove);
+        },
+        |node| {
+            let mut phone = device(1);
+            node.sync(&mut phone);
+            phone.edit(|root| root.key("items").array().remove(0)).unwrap();
+            node.sync(&mut phone);
+        },
+        |node| {
+            let mut other = loaded(&node.parts);
+            remove_first(&mut other);
+            node.hub.import(&other.hub.export(&Lives::new())).unwrap();
+        },
+    ];
+    for (way, remove) in ways.into_iter().enumerate() {
+        let (remover, edit) = remover_and_edit(remove);
+        assert_eq!(listed(&remover, &edit), edited_record(), "way {way}");
+    }
+}
+
+#[test]
+fn removed_record_is_stored_until_it_has_aged_or_all_is_compacted_and_is_never_sent() {
+    let has_record = |bytes: &[u8]| bytes.windows(6).any(|it| it == b"secret");
+    let remove = |node: &mut Node| {
+        let member = [name("items"), PathSegment::Index(0), name("note")];
+        apply(node, NOW_MS + 1, &member, Change::Set(json!("secret")));
+        remove_first(node);
+    };
+    let (remover, edit) = remover_and_edit(remove);
+    let mut node = loaded(&[remover.hub.snapshot()]);
+    assert!(has_record(&node.hub.snapshot()) && !has_record(&node.hub.export(&Lives::new())));
+    let mut reader = device(1);
+    node.sync(&mut reader);
+    assert!(!format!("{:?}", *reader).contains("secret"));
+
+    let mark = node.hub.mark();
+    node.hub.compact(&mut node.author, NOW_MS, Horizon::Mark(&mark)).unwrap();
+    node.hub.age_removed_records();
+    assert_eq!(listed(&node, &edit)["note"], "secret");
+    remove_first(&mut node);
+    node.hub.age_removed_records();
+    assert!(node.hub.has_removed_records() && !has_record(&node.hub.snapshot()));
+    assert_eq!(listed(&node, &edit), json!({"title": "Write"}));
+
+    let (mut node, _) = remover_and_edit(remove);
+    node.hub.compact(&mut node.author, NOW_MS, Horizon::Now).unwrap();
+    assert!(!node.hub.has_removed_records() && !has_record(&node.hub.snapshot()));
+}
+
+#[test]
+fn edit_of_a_later_value_of_a_member_does_not_list_its_removed_record() {
+    let mut remover = Node::default();
+    apply(&mut remover, NOW_MS, &[], Change::Set(json!({"one": {"id": 1, "note": "secret"}})));
+    apply(&mut remover, NOW_MS, &[name("one")], Change::Remove);
+    apply(&mut remover, NOW_MS, &[name("one")], Change::Set(json!({"n": 1})));
+    let mut editor = loaded(&remover.parts);
+    apply(&mut editor, NOW_MS + 2, &[name("one"), name("n")], Change::Set(json!(2)));
+    apply(&mut remover, NOW_MS + 1, &[name("one")], Change::Remove);
+    let node = loaded(&[remover.hub.snapshot(), editor.parts.pop().unwrap()]);
+    let conflict = node.hub.all_conflicts().remove(0);
+    assert_eq!((conflict.kind, &conflict.values[0]), (ConflictKind::RemovedMember, &json!({"n": 2})));
+}
+
+#[test]
+fn damaged_removed_records_are_an_error_or_harmless() {
+    let (mut remover, edit) = remover_and_edit(remove_first);
+    let snapshot = remover.hub.snapshot();
+    remover.hub.forget_removed_records();
+    // The state has a length of two bytes before it, and an empty version after it.
+    let first_record_byte = remover.hub.snapshot().len() + 3;
+    let random = &mut Rng::with_seed(1);
+    let mut damaged: Vec<Vec<u8>> = Vec::new();
+    for at in first_record_byte..snapshot.len() {
+        damaged.push(snapshot[..at].to_vec());
+        damaged.push([&snapshot[..at], &[snapshot[at] ^ (1 << random.u8(..8))], &snapshot[at + 1..]].concat());
+    }
+    for part in damaged {
+        let mut node = Node::default();
+        if node.hub.load(&[&part, &edit]).is_ok() {
+            assert_eq!(node.hub.json().to_value(), remover.hub.json().to_value());
+        }
+    }
+    // Each level has no record, and one member with an empty name.
+    let endless = [&snapshot[..first_record_byte], &[0, 1, 0, 0].repeat(100_000)].concat();
+    assert!(Node::default().hub.load(&[&endless]).is_err());
 }
 
 #[test]

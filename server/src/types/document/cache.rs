@@ -370,6 +370,7 @@ impl OpenDocument<'_> {
             horizon_ms: Some(self.config.document_horizon.get() * 1_000),
         };
         (self.digest, self.document.hidden) = (STALE_DIGEST, None);
+        self.document.forget_settled_removals(keys);
         let part = make(&mut self.document, &mut author, keys);
         let stored = part.and_then(|part| match part {
             Ok(part) => self.document.store(self.key, (&mut author, part), limit, keys),

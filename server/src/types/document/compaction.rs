@@ -59,6 +59,18 @@ impl Document {
         Ok(true)
     }
 
+    /// Forgets the contents of the removed records that no other node can still edit. Call it before the hub changes.
+    pub(super) fn forget_settled_removals(&mut self, keys: &Keys<'_, '_>) {
+        // The second round drops them all at once if every part is settled.
+        for _ in 0..2 {
+            if !self.hub.has_removed_records() || !self.aged_at.iter().all(|dot| keys.is_settled(dot)) {
+                return;
+            }
+            self.hub.age_removed_records();
+            self.aged_at = self.parts.iter().flat_map(|part| &part.dots).copied().collect();
+        }
+    }
+
     fn is_private(&self) -> bool {
         self.records_devices && !self.has_devices
     }
