@@ -3,6 +3,8 @@
 //! Their [tagged encoding](crate::bytes::tagged) gives their structure, and that is all that merging, removing and
 //! compacting need. They are held as such structures, with keys and payloads as bytes.
 
+#[cfg(feature = "hub")]
+mod boxes;
 #[cfg(all(feature = "hub", any(unix, windows)))]
 mod losers;
 #[cfg(feature = "hub")]

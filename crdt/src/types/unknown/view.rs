@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 
 use crate::btree::BTreeMap;
 use crate::bytes::item::unzigzag;
-use crate::bytes::tagged::{IN_BOX, POSITIONAL, convert};
+use crate::bytes::tagged::{IN_BOX, convert};
 use crate::bytes::{name_hash, put_varint};
 use crate::types::list::conflicts::has_edit;
+use crate::types::unknown::boxes::Boxes;
 use crate::types::unknown::schema::{self, Schema};
 use crate::types::unknown::{Any, Unknown};
 use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, NodeId, Num, PathSegment, Text, Tree};
@@ -27,7 +28,7 @@ const MAX_EMPTY_FIELDS: usize = 200_000;
 pub(crate) type Siblings = (Vec<PathSegment>, Vec<Value>);
 
 /// Splits a name at each separator that is outside of parentheses.
-fn split(name: &str, separator: char) -> Vec<&str> {
+pub(super) fn split(name: &str, separator: char) -> Vec<&str> {
     let mut depth = 0;
     let is_separator = |character| {
         depth += i32::from(character == '(') - i32::from(character == ')');
@@ -37,7 +38,7 @@ fn split(name: &str, separator: char) -> Vec<&str> {
 }
 
 /// Returns the title of a name, and the text in its parentheses.
-fn title_of(name: &str) -> Option<(&str, &str)> {
+pub(super) fn title_of(name: &str) -> Option<(&str, &str)> {
     name.strip_suffix(')')?.split_once('(')
 }
 
@@ -160,26 +161,6 @@ fn sequence(any: &Any<ActorId>, name: &str) -> Value {
     varints.chain(items.map(|bytes| item(name, false, bytes))).collect()
 }
 
-/// Returns whether a store with contents is a derived struct, as [`DotStore::IS_RECORD`](crate::DotStore) says in an app.
-fn is_record(any: &Any<ActorId>, name: &str) -> bool {
-    match (name, title_of(name), any.inner.store()) {
-        ("struct", ..) => true,
-        // The name of a box leaves out its contents. Only a derived struct has fields with names.
-        ("boxed", _, Some(inner)) => inner.fields.iter().any(|(id, _)| id.kind != POSITIONAL) || is_record(inner, name),
-        (_, Some(("expiring", parts)), _) => is_record(any.positional(0).unwrap_or(any), split(parts, ',')[0]),
-        _ => false,
-    }
-}
-
-/// Returns the record of an entry whose type has this name, if that is a member of a `Map` and was removed.
-fn removed_record<'a>(entry: &'a Any<ActorId>, name: &str) -> Option<&'a Any<ActorId>> {
-    let Some(("member", parts)) = title_of(name) else { return None };
-    if entry.positional(0).is_some_and(Any::shows) {
-        return None;
-    }
-    entry.positional(1).filter(|value| is_record(value, parts.trim_start_matches(',')))
-}
-
 /// Returns the JSON of a field, and its places that have several values. `names` are those of the document's types, and `kind` is
 /// the hash of the field's.
 pub(crate) fn view(fields: &Unknown, name: &str, kind: Option<[u8; 3]>, names: &[&str]) -> (Value, Vec<Siblings>) {
@@ -192,10 +173,10 @@ pub(crate) fn view(fields: &Unknown, name: &str, kind: Option<[u8; 3]>, names: &
 /// Builds the JSON of unknown fields.
 struct Viewer<'n> {
     names: BTreeMap<[u8; 3], &'n str>,
-    /// The type in the boxes of each field, or nothing if fields of that name have several.
-    boxes: BTreeMap<&'n [u8], &'n str>,
-    /// That of the field that is being shown.
-    in_box: &'n str,
+    /// The types in the boxes of all fields with a name.
+    boxes: BTreeMap<&'n [u8], Boxes<'n>>,
+    /// Those of the field that is being shown.
+    in_box: Boxes<'n>,
     schema: &'n Schema,
     /// The titles of the struct that is being shown, or of those in the field that is.
     titles: Vec<&'n str>,
@@ -210,21 +191,18 @@ struct Viewer<'n> {
 
 impl<'n> Viewer<'n> {
     fn new(names: impl Iterator<Item = &'n str>, schema: &'n Schema) -> Self {
-        let (mut by_hash, mut boxes) = (BTreeMap::new(), BTreeMap::new());
+        let (mut by_hash, mut boxes) = (BTreeMap::new(), BTreeMap::<_, Boxes<'_>>::new());
         for name in names.filter(|name| name.len() <= MAX_NAME_BYTES) {
             match name.split_once(IN_BOX) {
-                Some((field, inner)) if boxes.get(field.as_bytes()).is_some_and(|other| *other != inner) => {
-                    boxes.insert(field.as_bytes(), "")
-                }
-                Some((field, inner)) => boxes.insert(field.as_bytes(), inner),
-                None => by_hash.insert(name_hash(name), name),
-            };
+                Some((field, inner)) => boxes.entry(field.as_bytes()).or_default().add(inner),
+                None => _ = by_hash.insert(name_hash(name), name),
+            }
         }
         let (titles, path, siblings) = (vec![""], Vec::new(), Vec::new());
         Self {
             names: by_hash,
             boxes,
-            in_box: "",
+            in_box: Boxes::default(),
             schema,
             titles,
             empty_fields: 0,
@@ -238,7 +216,7 @@ impl<'n> Viewer<'n> {
     /// Shows the field with a name. If it has had several types, their values are siblings. If it is empty, it has the
     /// empty value of the type with the hash `kind`.
     fn field(&mut self, fields: &Unknown, name: &[u8], kind: Option<[u8; 3]>) -> Value {
-        let outer = std::mem::replace(&mut self.in_box, self.boxes.get(name).copied().unwrap_or_default());
+        let outer = std::mem::replace(&mut self.in_box, self.boxes.get(name).cloned().unwrap_or_default());
         let titles = self.schema.titles_in(&self.titles, &String::from_utf8_lossy(name));
         let titles = if matches!(name, [..32]) { self.titles.clone() } else { titles };
         let (outer_titles, nothing) = (std::mem::replace(&mut self.titles, titles), Any::default());
@@ -395,7 +373,7 @@ impl<'n> Viewer<'n> {
         for (bytes, entry) in any.entries().filter(|(_, entry)| entry.shows()) {
             let key = key_of(item(key, true, bytes));
             self.path.push(PathSegment::Name(key.clone()));
-            match removed_record(entry, inner) {
+            match self.removed_record(entry, inner) {
                 Some(record) if !has_edit(record) => {}
                 Some(_) if !self.is_in_conflict => {
                     let siblings = self.unlisted(|it| vec![Value::Null, it.store(entry, inner)]);
@@ -408,10 +386,19 @@ impl<'n> Viewer<'n> {
         Value::Object(members)
     }
 
+    /// Returns the record of an entry whose type has this name, if that is a member of a `Map` and was removed.
+    fn removed_record<'a>(&self, entry: &'a Any<ActorId>, name: &str) -> Option<&'a Any<ActorId>> {
+        let Some(("member", parts)) = title_of(name) else { return None };
+        if entry.positional(0).is_some_and(Any::shows) {
+            return None;
+        }
+        entry.positional(1).filter(|value| self.in_box.is_record(value, parts.trim_start_matches(',')))
+    }
+
     /// Shows a struct, a box, or a place whose payloads have this name.
     fn by_structure(&mut self, any: &Any<ActorId>, name: &str) -> Value {
         if let Some(inner) = any.inner.store() {
-            self.store(inner, self.in_box)
+            self.store(inner, self.in_box.name_of(inner))
         } else if name == "struct" || any.fields.shows() {
             self.fields(&any.fields, name == "struct")
         } else if any.map.shows() {

@@ -345,6 +345,49 @@ fn card_in_a_box_or_with_an_expiry_time_is_a_record_for_devices_and_nodes() {
     assert_eq!(node.hub.paths_with_conflicts().len(), 2);
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Crdt)]
+struct Nested {
+    one: Map<u8, Boxed<Expiring<Card>>>,
+    two: Map<u8, Expiring<Boxed<Boxed<Card>>>>,
+    three: Boxed<Map<u8, Boxed<Expiring<Boxed<Card>>>>>,
+    counters: Map<u8, Boxed<Expiring<Boxed<Counter>>>>,
+    unknown: Unknown,
+}
+
+#[test]
+fn node_tells_a_record_from_another_value_in_any_wrappers() {
+    let like = |all: &mut Edit<'_, Nested>| {
+        all.one().at(0).inside().value().likes().add(1)?;
+        all.two().at(0).value().inside().inside().likes().add(1)?;
+        all.three().inside().at(0).inside().value().inside().likes().add(1)?;
+        all.counters().at(0).inside().value().inside().add(1)
+    };
+    let keep = |all: &mut Edit<'_, Nested>| {
+        all.one().at(0).inside().expire(Deadline::Never)?;
+        all.two().at(0).expire(Deadline::Never)?;
+        all.three().inside().at(0).inside().expire(Deadline::Never)?;
+        all.counters().at(0).inside().expire(Deadline::Never)
+    };
+    for edit in [like, keep] {
+        let mut node = Node::default();
+        let [mut a, mut b] = [1, 2].map(|number| device_as::<_, Typed<Nested>>(Memory::default(), number));
+        a.edit(like).unwrap();
+        node.sync(&mut a);
+        node.sync(&mut b);
+        a.edit(|all| all.clear()).unwrap();
+        b.edit(edit).unwrap();
+        node.sync(&mut a);
+        node.sync(&mut b);
+        let three = b.three.get().unwrap();
+        assert_eq!([b.one.conflicts().count(), b.two.conflicts().count(), three.conflicts().count()], [1; 3]);
+        let shown = node.hub.json().to_value();
+        assert_eq!([&shown["one"], &shown["two"], &shown["three"]], [&json!({}); 3]);
+        assert!(b.counters.get(&0).is_some() && shown["counters"].get("0").is_some(), "{shown}");
+        let listed = node.hub.paths_with_conflicts();
+        assert_eq!(Vec::from_iter(listed.iter().map(|path| path[0].to_string())), ["one", "three", "two"]);
+    }
+}
+
 #[test]
 fn check_sees_the_edit_of_a_removed_card() {
     let refuse_seven = |review: &Review| review.changes().to_string().contains("777").then(|| review.refuse(&[], "no"));
