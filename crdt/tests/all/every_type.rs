@@ -182,3 +182,30 @@ fn equal_arrays_show_alike_in_any_order_of_their_deltas() {
         assert_eq!(forwards, backwards);
     }
 }
+
+/// A text keeps what a read has found out about its rivals, so each delta is followed by a read.
+#[test]
+fn equal_texts_show_alike_in_any_order_of_their_deltas() {
+    let new = |id| crdt::Replica::<Json>::new(crdt::causal::Minter::once(crdt::ActorId(id)));
+    for (ids, typed_at) in [([1, 2], 0), ([1, 2], 1), ([1, 2], 2), ([2, 1], 0), ([2, 1], 1), ([2, 1], 2)] {
+        let [mut one, mut other] = ids.map(new);
+        let deltas = [
+            one.try_edit(1, |it| it.key("a").set_text("ab")).unwrap().0,
+            one.try_edit(2, |it| it.key("a").set(2)).unwrap().0,
+            one.try_edit(3, |it| it.key("a").set_text("ab")).unwrap().0,
+            one.try_edit(4, |it| it.key("a").text().insert(typed_at, "x")).unwrap().0,
+            other.try_edit(5, |it| it.key("a").set_text("ab")).unwrap().0,
+        ];
+        one.apply(&deltas[4]).unwrap();
+        for number in 0..5 * 4 * 3 * 2 {
+            let (mut third, mut waiting, mut rest) = (new(3), Vec::from_iter(&deltas), number);
+            let mut shown = serde_json::Value::Null;
+            for count in (1..=waiting.len()).rev() {
+                third.apply(waiting.remove(rest % count)).unwrap();
+                rest /= count;
+                shown = third.to_value();
+            }
+            assert_eq!(shown, one.to_value(), "actors {ids:?}, typed at {typed_at}, order {number}");
+        }
+    }
+}

@@ -75,7 +75,8 @@ pub(super) struct Rivals<A> {
     /// For each creation: whether its contents have been edited.
     is_edited: Vec<bool>,
     winner: Option<usize>,
-    /// Whether they were judged while elements waited for their anchors. A creation with such elements looks edited.
+    /// Whether they are arrays that were judged while elements waited for their anchors. A text needs no such flag: a creation
+    /// whose characters wait looks edited, and `is_edited` is found anew after each merge.
     is_provisional: bool,
 }
 
@@ -97,8 +98,7 @@ impl<A: Actor> Rivals<A> {
 
     /// Chooses the latest of the edited creations, or else of all. Of equal ones the first shows, so that what was appended
     /// to any of them follows it.
-    fn choose<T: PartialEq>(&mut self, has_waiting: bool, owned: impl Fn(&Creation<A>) -> Owned<T>) {
-        self.is_provisional = has_waiting;
+    fn choose<T: PartialEq>(&mut self, owned: impl Fn(&Creation<A>) -> Owned<T>) {
         let all = self.creations.iter().enumerate().filter(|(_, it)| it.at != INITIAL || !self.has_edit);
         self.winner = all.clone().max_by_key(|(at, it)| (self.is_edited[*at], it.at)).map(|(at, _)| at);
         if let Some(latest) = self.winner.filter(|latest| !self.is_edited[*latest]) {
@@ -206,7 +206,7 @@ impl<A: Actor> Json<A> {
     pub(super) fn text_view(&self) -> Option<&TextView<A>> {
         let build = || {
             let (mut rivals, mut text) = (self.text_rivals()?, self.fields.text.or_empty().into_owned());
-            rivals.choose(text.characters().has_waiting(), |creation| owned_characters(&text, creation));
+            rivals.choose(|creation| owned_characters(&text, creation));
             text.characters_mut().kill(&rivals.hidden());
             Some(TextView { rivals, text })
         };
@@ -272,7 +272,8 @@ impl<A: Actor> Json<A> {
         if let Some(old) = old.filter(|old| old.is_edited == rivals.is_edited) {
             return (Some(old), false);
         }
-        rivals.choose(list.has_waiting(), |creation| owned_elements(&list, creation));
+        rivals.is_provisional = list.has_waiting();
+        rivals.choose(|creation| owned_elements(&list, creation));
         (Some(rivals), true)
     }
 
