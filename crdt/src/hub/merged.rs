@@ -16,7 +16,7 @@ use crate::kernel::stable::Keep;
 use crate::kernel::store::Purpose;
 use crate::kernel::twins::{Retired, held};
 use crate::sync::history::{Advance, Head, History};
-use crate::types::json::removed_records::{Removal, RemovedRecords};
+use crate::types::json::removed_records::RemovedRecords;
 use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
 
 /// The first byte of a part that has changes.
@@ -189,7 +189,7 @@ impl<C: Synced> Merged<C> {
     fn recall_removed(&mut self) {
         let mut journal = std::mem::take(&mut self.replica.findings.journal);
         if let Some(json) = self.state().as_json() {
-            self.removed.recall(json, self.state().context(), &mut journal);
+            self.removed.recall(json, &mut journal);
         }
         self.replica.findings.journal = journal;
     }
@@ -198,7 +198,7 @@ impl<C: Synced> Merged<C> {
     fn keep_removed(&mut self, delta: &Delta<C>) {
         let state = self.replica.state();
         if let (Some(ours), Some(theirs)) = (state.as_json(), delta.touched().as_json()) {
-            self.removed.keep(ours, theirs, &Removal::of(state, delta));
+            self.removed.keep(state, delta, [ours, theirs]);
         }
     }
 

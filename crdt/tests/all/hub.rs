@@ -24,7 +24,7 @@ use serde_json::json;
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) hub: Hub,
-    parts: Vec<Vec<u8>>,
+    pub(crate) parts: Vec<Vec<u8>>,
     pub(crate) author: Author,
     /// Whether the token of the connected device may only read.
     is_read_only: bool,

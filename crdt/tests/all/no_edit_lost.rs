@@ -5,6 +5,7 @@ mod defaults;
 mod keyed_records;
 mod model;
 mod moves;
+mod netsplits;
 mod new_installs;
 mod renames;
 mod sets;
@@ -36,6 +37,10 @@ impl Environment {
 
     fn stores_defaults(&self, version: usize) -> bool {
         self.seed >> version & 1 == 1
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.time_ms.fetch_add(1, Ordering::Relaxed)
     }
 
     fn clock(&mut self) -> impl FnMut() -> u64 + use<> {
@@ -158,10 +163,6 @@ impl Devices {
         node.author = Author::resume(ActorId(environment.random.u64(..)), &node.hub);
         Self { environment, all, node }
     }
-
-    fn now_ms(&self) -> u64 {
-        self.environment.time_ms.fetch_add(1, Ordering::Relaxed)
-    }
 }
 
 impl World for Devices {
@@ -172,7 +173,7 @@ impl World for Devices {
     }
 
     fn edit(&mut self, writer: usize, step: &Step) {
-        let now_ms = self.now_ms();
+        let now_ms = self.environment.now_ms();
         match (step, self.all.get_mut(writer)) {
             (Step::Undo, Some((device, _))) => _ = device.undo().unwrap(),
             (_, Some((device, _))) => device.edit(|root| step.apply(root)).unwrap(),
@@ -191,7 +192,7 @@ impl World for Devices {
     }
 
     fn disturb(&mut self, random: &mut fastrand::Rng) {
-        let (version, now_ms) = (random.usize(..3), self.now_ms());
+        let (version, now_ms) = (random.usize(..3), self.environment.now_ms());
         match random.u8(..3) {
             0 => self.all[version].0 = self.environment.device(&self.all[version].1, version),
             1 => {

@@ -55,27 +55,32 @@ impl<'o, A: Actor> Side<'o, A> {
         Self { root, carried: OnceCell::new() }
     }
 
-    /// Returns the dots that its moves have taken, and its repairs have replaced. O(n) once.
+    /// Returns its [carried dots](Json::carried_dots). O(n) once.
     fn carried(&self) -> &CausalContext<A> {
-        self.carried.get_or_init(|| {
-            let mut all = CausalContext::new();
-            self.root.each_open_place(&mut |address, place, _| {
-                for (_, note) in place.departures() {
-                    all.union(&note.taken);
-                    // A move ends the presence of an element, and that is no removal.
-                    if let Some(Link::Item(id)) = address.last() {
-                        all.insert(id.clone());
-                    }
+        self.carried.get_or_init(|| self.root.carried_dots())
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the dots that its moves have taken, and its repairs have replaced. They are gone, but nobody has removed them.
+    pub(super) fn carried_dots(&self) -> CausalContext<A> {
+        let mut all = CausalContext::new();
+        self.each_open_place(&mut |address, place, _| {
+            for (_, note) in place.departures() {
+                all.union(&note.taken);
+                // A move ends the presence of an element, and that is no removal.
+                if let Some(Link::Item(id)) = address.last() {
+                    all.insert(id.clone());
                 }
-                for shifted in place.shifted() {
-                    all.union(&shifted.replaced);
-                }
-                for note in place.reinsertions() {
-                    all.union(&note.replaced);
-                }
-            });
-            all
-        })
+            }
+            for shifted in place.shifted() {
+                all.union(&shifted.replaced);
+            }
+            for note in place.reinsertions() {
+                all.union(&note.replaced);
+            }
+        });
+        all
     }
 }
 

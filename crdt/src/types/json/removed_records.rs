@@ -19,7 +19,7 @@ use crate::kernel::journal::{Journal, Removed};
 use crate::kernel::repair::{Address, Link};
 use crate::kernel::twins::held;
 use crate::types::json::Json;
-use crate::types::json::moves::graph::Dots;
+use crate::types::json::moves::graph::{Dots, overlaps};
 use crate::types::json::notes::Kind;
 use crate::types::json::places::is_member;
 use crate::{Delta, DotStore, State};
@@ -40,10 +40,11 @@ struct Record {
 }
 
 /// A delta that is about to be merged.
-pub(crate) struct Removal<'r> {
-    /// The context of the state, and the dots that the delta removes.
-    seen: &'r Dots<ActorId>,
+struct Removal {
+    /// The dots that it removes.
     gone: Dots<ActorId>,
+    /// The dots that it takes elsewhere, by a move or by a repair that follows one.
+    carried: Dots<ActorId>,
     is_named: bool,
 }
 
@@ -52,14 +53,23 @@ impl RemovedRecords {
         self.record.is_none() && self.inside.is_empty()
     }
 
-    /// Keeps what a delta is about to remove from a state. O(the places that it names), or O(n) if it names none.
-    pub(crate) fn keep(&mut self, state: &Json, delta: &Json, removal: &Removal<'_>) {
-        if !removal.gone.is_empty() {
-            self.keep_inside(state, delta, removal);
+    /// Keeps what a delta is about to remove from a state. `json` has the stores of the two. O(the places that the delta names),
+    /// or O(n) if it names none.
+    pub(crate) fn keep<S: DotStore<Actor = ActorId>>(&mut self, state: &State<S>, delta: &Delta<S>, json: [&Json; 2]) {
+        let [ours, theirs] = json;
+        let known = delta.context().intersection(state.context());
+        if known.is_empty() {
+            return;
+        }
+        // A record that lives on elsewhere must not be kept. The journal would take it for removed, and a repair would erase it there.
+        let carried = theirs.carried_dots();
+        let gone = known.minus(&theirs.dots()).minus(&carried);
+        if !gone.is_empty() {
+            self.keep_inside(ours, theirs, &Removal { gone, carried, is_named: delta.is_named() });
         }
     }
 
-    fn keep_inside(&mut self, ours: &Json, theirs: &Json, removal: &Removal<'_>) {
+    fn keep_inside(&mut self, ours: &Json, theirs: &Json, removal: &Removal) {
         let nothing = Json::default();
         for (link, ..) in if removal.is_named { theirs } else { ours }.places() {
             let Some((own, _)) = ours.place(&link) else { continue };
@@ -73,14 +83,12 @@ impl RemovedRecords {
                 place.record = None;
             }
             if removal.removes_record(ours, &link, [own, other]) {
-                // What has moved out of it in the same delta is no part of it.
-                let mut has_move = false;
-                other.each_open_place(&mut |_, inner, _| has_move |= removal.moves(inner));
-                if !has_move {
+                // If the same delta has moved something out of it, a restore would show that twice.
+                if !overlaps(&own.dots(), &removal.carried) {
                     let snapshot = State::from_parts(own.clone(), held(own)).to_snapshot();
                     place.record = Some(Record { snapshot, is_old: false });
                 }
-            } else if !own.is_scalar() && !removal.moves(other) {
+            } else if !own.is_scalar() && !removal.removes_moved(&link, own) {
                 place.keep_inside(own, other, removal);
             }
             if !place.is_empty() {
@@ -109,8 +117,7 @@ impl RemovedRecords {
     }
 
     /// Writes the records to the journal of a state, as if that had just merged their removals.
-    pub(crate) fn recall(&self, state: &Json, seen: &Dots<ActorId>, journal: &mut Journal<ActorId>) {
-        let seen = Arc::new(seen.clone());
+    pub(crate) fn recall(&self, state: &Json, journal: &mut Journal<ActorId>) {
         let number = journal.new_number();
         self.each(&mut Vec::new(), &mut |address, record| {
             let place = state.place_at(address);
@@ -130,8 +137,8 @@ impl RemovedRecords {
             if let Some(Link::Item(id)) = address.last() {
                 removed.dropped = contents.dots().with(*id);
             }
-            // The edits that have reached its place earlier were not erased in it.
-            removed.seen = place.map_or_else(|| Arc::clone(&seen), |it| Arc::new(seen.minus(&it.dots())));
+            // The state's context would also have the edits that came after the removal. They would count as erased in the record.
+            removed.seen = Arc::new(contents.context().clone());
             entries.insert(key, removed);
         });
     }
@@ -192,17 +199,10 @@ impl RemovedRecords {
     }
 }
 
-impl<'r> Removal<'r> {
-    pub(crate) fn of<S: DotStore<Actor = ActorId>>(state: &'r State<S>, delta: &Delta<S>) -> Self {
-        let seen = state.context();
-        let known = delta.context().intersection(seen);
-        let gone = if known.is_empty() { known } else { known.minus(&delta.touched().dots()) };
-        Self { seen, gone, is_named: delta.is_named() }
-    }
-
-    /// Returns whether it moves the value away from one of its places.
-    fn moves(&self, theirs: &Json) -> bool {
-        theirs.note_kinds().any(|(dot, kind)| kind == Kind::Moved && !self.seen.contains(dot))
+impl Removal {
+    /// Returns whether it removes an element that has moved away. What waits there to follow goes with that element.
+    fn removes_moved(&self, link: &Link<ActorId>, ours: &Json) -> bool {
+        !ours.has_atoms() && matches!(link, Link::Item(id) if self.gone.contains(id))
     }
 
     /// Returns whether it removes an element that can be edited inside, or a member that is a record with an id.

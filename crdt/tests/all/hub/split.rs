@@ -257,7 +257,7 @@ fn edited_record() -> Value {
 
 #[test]
 fn snapshot_keeps_a_record_however_it_was_removed() {
-    let ways: [fn(&mut Node); 6] = [
+    let ways: [fn(&mut Node); 7] = [
         remove_first,
         |node| apply(node, NOW_MS + 1, &[name("items")], Change::Remove),
         |node| apply(node, NOW_MS + 1, &[], Change::Set(json!({"items": [record(2)]}))),
@@ -266,6 +266,13 @@ fn snapshot_keeps_a_record_however_it_was_removed() {
             apply(node, NOW_MS + 1, &to[..1], Change::Set(json!([])));
             node.hub.edit(&mut node.author, NOW_MS + 1, |root| root.move_value(&from, &to)).unwrap();
             apply(node, NOW_MS + 1, &to, Change::Remove);
+        },
+        |node| {
+            let change = |root: &mut crdt::Edit<'_, crdt::Json>| {
+                root.key("items").array().remove(0)?;
+                root.move_value(&[name("items")], &[name("done")])
+            };
+            node.hub.edit(&mut node.author, NOW_MS + 1, change).unwrap();
         },
         |node| {
             let mut phone = device(1);
@@ -282,6 +289,48 @@ fn snapshot_keeps_a_record_however_it_was_removed() {
     for (way, remove) in ways.into_iter().enumerate() {
         let (remover, edit) = remover_and_edit(remove);
         assert_eq!(listed(&remover, &edit), edited_record(), "way {way}");
+    }
+}
+
+#[test]
+fn record_that_a_repair_takes_along_a_move_is_not_kept_as_removed() {
+    let shift = |node: &mut Node, from: &[PathSegment], to: &[PathSegment]| {
+        let part = node.hub.edit(&mut node.author, NOW_MS + 1, |root| root.move_value(from, to)).unwrap();
+        node.store(part);
+    };
+    let [first, second] = [0, 1].map(|at| vec![name("items"), PathSegment::Index(at)]);
+    let mut mover = Node::default();
+    apply(&mut mover, NOW_MS, &[], Change::Set(json!({"items": [{"id": 1, "kids": []}, {"id": 2}]})));
+    let mut editor = loaded(&mover.parts);
+    shift(&mut mover, &first, &[name("pinned")]);
+    shift(&mut editor, &second, &[&first[..], &[name("kids"), PathSegment::Index(0)]].concat());
+    mover.parts.push(editor.parts[1].clone());
+    mover.load();
+    let repair = mover.hub.repair(&mut mover.author, NOW_MS + 2).unwrap();
+    mover.store(repair);
+
+    let restarted = loaded(&mover.parts);
+    apply(&mut editor, NOW_MS + 3, &[first, vec![name("title")]].concat(), Change::Set(json!("Call")));
+    let node = loaded(&[restarted.hub.snapshot(), editor.parts.pop().unwrap()]);
+    assert_eq!(node.hub.json().to_value()["pinned"], json!({"id": 1, "kids": [{"id": 2}], "title": "Call"}));
+    assert!(!restarted.hub.has_removed_records());
+}
+
+#[test]
+fn recalled_record_does_not_replace_a_listed_edit_that_it_lacks() {
+    let member = |inner: &str| [name("members"), name("1"), name(inner)];
+    let mut remover = Node::default();
+    apply(&mut remover, NOW_MS, &[], Change::Set(document()));
+    let mut editors = [(); 2].map(|()| loaded(&remover.parts));
+    apply(&mut remover, NOW_MS + 1, &member("")[..2], Change::Remove);
+    for (editor, word) in editors.iter_mut().zip(["early", "late"]) {
+        apply(editor, NOW_MS + 2, &member(word), Change::Set(json!(true)));
+        remover = loaded(&[remover.hub.snapshot(), editor.parts.pop().unwrap()]);
+        remover.hub.repair(&mut remover.author, NOW_MS + 3).unwrap();
+    }
+    let conflict = remover.hub.all_conflicts().remove(0);
+    for word in ["early", "late"] {
+        assert!(conflict.values.iter().any(|it| it[word] == true && it["title"] == "Call"), "{word}: {conflict:?}");
     }
 }
 
