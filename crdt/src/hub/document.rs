@@ -200,6 +200,8 @@ impl Hub {
 
     /// Encodes everything as one part, which replaces those that the hub includes. It has the
     /// [removed records](Self::has_removed_records) too, unless the document is also typed.
+    ///
+    /// [Repair](Self::repair) first. A snapshot does not have what the hub knows about a repair that is due.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         if !self.has_typed() && !self.has_removed_records() {

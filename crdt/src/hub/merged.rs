@@ -146,6 +146,7 @@ impl<C: Synced> Merged<C> {
             fresh.merge_parts(&parts, includes)?;
             // They may not if a snapshot has the removal. Then only this replica may still know the contents.
             if !self.needs_repair() || fresh.replica.findings.journal.has_removals_of(&self.replica.findings.journal) {
+                fresh.replica.findings.add_unseen_edits(std::mem::take(&mut self.replica.findings));
                 *self = fresh;
             }
         }

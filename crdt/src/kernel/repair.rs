@@ -70,7 +70,7 @@ impl<A: Actor> std::fmt::Debug for Repair<'_, A> {
 }
 
 /// A value as a replica had it before a merge changed its meaning.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Version<A> {
     pub(crate) address: Address<A>,
     /// A dot at that address. An object may hold several values that have one.
@@ -174,6 +174,25 @@ impl<A: Actor> Findings<A> {
     pub(crate) fn remove_copies_of(&mut self, dots: &CausalContext<A>) {
         self.removed.union(dots);
         self.is_due |= !dots.is_empty();
+    }
+
+    /// Adds the edits that moves and sets had not seen, from a replica that has merged the same changes in another order.
+    /// An edit that is merged after such a change looks like a later one, so only the other order may have revealed it.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
+    pub(crate) fn add_unseen_edits(&mut self, other: Self) {
+        self.is_due |= other.is_due;
+        for (ours, theirs) in [(&mut self.unseen, other.unseen), (&mut self.displaced, other.displaced)] {
+            for edits in theirs {
+                if !ours.contains(&edits) {
+                    ours.push(edits);
+                }
+            }
+        }
+        for version in other.versions {
+            if !self.versions.contains(&version) {
+                self.versions.push(version);
+            }
+        }
     }
 
     /// Forgets all that only a repair needs.

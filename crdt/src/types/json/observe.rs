@@ -167,7 +167,7 @@ impl<'o, A: Actor> Observer<'o, A> {
                 self.note_emptied(ours, scope);
             }
             self.their_moves(ours, theirs, scope);
-            scope.is_away |= is_moved;
+            scope.is_away |= is_moved && !self.stays_at_member(ours);
             self.their_sets(ours, theirs, scope);
             self.our_notes(ours, theirs, scope);
             if !scope.is_away {
@@ -205,6 +205,11 @@ impl<'o, A: Actor> Observer<'o, A> {
 
     fn is_moved(&self, theirs: &Json<A>) -> bool {
         theirs.note_kinds().any(|(dot, kind)| kind == Kind::Moved && !self.merge.own.contains(dot))
+    }
+
+    /// Returns whether this is a member whose value no move of the delta takes. Those have taken other values from there.
+    fn stays_at_member(&self, ours: &Json<A>) -> bool {
+        is_member(&self.address) && ours.has_atoms() && !overlaps(&ours.atom_dots(), self.delta.carried())
     }
 
     /// Notes the value at the current place as this replica has it.

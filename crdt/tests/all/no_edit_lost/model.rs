@@ -289,6 +289,13 @@ impl Model {
         if path.is_empty() { Some(0) } else { object["id"].as_u64().map(|id| id as u32).or_else(by_name) }
     }
 
+    /// Returns the identities of the records in a document.
+    fn records_in(&self, value: &Value) -> BTreeSet<u32> {
+        let mut records = BTreeSet::new();
+        visit(value, &mut Vec::new(), &mut |path, it| records.extend(self.identity(path, it)));
+        records
+    }
+
     /// Chooses an edit, and says whether it may remove what its author sees.
     fn choose(&mut self, view: &View, writer: usize, is_backend: bool) -> Option<(Step, bool)> {
         let mut records = Vec::new();
@@ -427,7 +434,7 @@ impl Model {
                 continue;
             };
             let is_rewritten = self.rewritten.contains(&token);
-            let is_in_place = record.is_none_or(|it| it == *own) || Self::lists_id(view, &path[..end], *own);
+            let is_in_place = record.is_none_or(|it| it == *own) || self.lists_id(view, &path[..end], *own);
             self.require(
                 is_in_place || is_rewritten || self.chosen.contains(own),
                 || format!("{token} is misplaced"),
@@ -444,8 +451,13 @@ impl Model {
     }
 
     /// Returns whether a conflict says that the object at a place is this record too. Two objects at one member merge.
-    fn lists_id(view: &View, object: &[PathSegment], id: u32) -> bool {
-        view.conflicts.iter().any(|(_, place, values)| *place == inside(object, "id") && values.contains(&id.into()))
+    /// A record without an id is known by its name.
+    fn lists_id(&self, view: &View, object: &[PathSegment], id: u32) -> bool {
+        let is_its_name = |name: &Value| name.as_str().is_some_and(|it| self.records.get(it) == Some(&id));
+        view.conflicts.iter().any(|(_, place, values)| {
+            (*place == inside(object, "id") && values.contains(&id.into()))
+                || (*place == inside(object, "name") && values.iter().any(is_its_name))
+        })
     }
 
     /// Returns the tokens that show at places without a conflict.
@@ -488,8 +500,8 @@ impl Model {
             self.require(after.conflicts.iter().all(|(other, ..)| other != id), || "not resolved".into(), &after);
             self.resolved.insert(id.clone());
         } else if let Step::Undo = step {
-            let shown = ids_in(&before.value);
-            self.restored.extend(ids_in(&after.value).into_iter().filter(|id| !shown.contains(id)));
+            let [was_shown, is_shown] = [&before, &after].map(|view| self.records_in(&view.value));
+            self.restored.extend(is_shown.difference(&was_shown));
             self.rewritten.extend(new.difference(&old).chain(is.difference(&was)).cloned());
         }
         // What shows only as a conflict becomes a value again if an edit takes it out of that.

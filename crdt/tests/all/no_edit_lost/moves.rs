@@ -300,3 +300,101 @@ fn restore_of_an_element_in_a_removed_member_leaves_no_conflict() {
         }
     }
 }
+
+/// Returns replicas of a list of three records. The clock of each is ahead of that of the one before it.
+fn racing<const N: usize>() -> [Doc; N] {
+    let mut docs: [Doc; N] = std::array::from_fn(|at| {
+        let mut actors = (1..).map(move |drawn| ActorId(drawn * 16 + at as u64));
+        let options =
+            crdt::Options::new(move || super::START_MS + 1_000 * at as u64, move || Ok(actors.next().unwrap()));
+        Durable::open_with(crdt::Memory::default(), options).unwrap()
+    });
+    let (first, others) = docs.split_first_mut().unwrap();
+    first.edit(|root| root.set(json!({"list": [{"id": 1}, {"id": 2}, {"id": 3}], "done": []}))).unwrap();
+    others.iter_mut().for_each(|other| sync(first, other).unwrap());
+    docs
+}
+
+fn pin(doc: &mut Doc, id: u64) {
+    doc.edit(|root| root.move_value(&path(&format!("list.#{id}")), &path("pinned"))).unwrap();
+}
+
+#[test]
+fn three_records_that_move_to_one_member_stay_apart() {
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut docs = racing::<3>();
+        docs.iter_mut().zip(1..).for_each(|(doc, id)| pin(doc, id));
+        // A node merges all three before it repairs.
+        let mut node = crdt::Replica::<Json>::new(causal::Minter::once(ActorId(1)));
+        order.into_iter().for_each(|at| node.merge(docs[at].state()).unwrap());
+        node.repair(super::START_MS).unwrap();
+        let mut list = node.to_value()["list"].as_array().unwrap().clone();
+        list.sort_by_key(|it| it["id"].as_u64());
+        assert_eq!(
+            (&node.to_value()["pinned"], &list[..]),
+            (&json!({"id": 3}), &[json!({"id": 1}), json!({"id": 2})][..])
+        );
+    }
+}
+
+#[test]
+fn record_that_two_replicas_have_sent_back_leaves_no_empty_element_when_it_moves_or_is_removed() {
+    for is_removed in [false, true] {
+        let mut docs = racing::<2>();
+        docs.iter_mut().zip(1..).for_each(|(doc, id)| pin(doc, id));
+        let states = docs.each_ref().map(|doc| doc.state().clone());
+        docs[0].merge(&states[1]).and(docs[1].merge(&states[0])).unwrap();
+        let record = path("list.#1");
+        docs[0]
+            .edit(|root| if is_removed { root.remove_at(&record) } else { root.move_value(&record, &path("done.0")) })
+            .unwrap();
+        let done = if is_removed { json!([]) } else { json!([{"id": 1}]) };
+        assert_eq!(merged(&mut docs).0, json!({"list": [{"id": 3}], "pinned": {"id": 2}, "done": done}));
+    }
+}
+
+#[test]
+fn removed_record_stays_removed_although_its_move_to_a_member_loses() {
+    let [mut ann, mut bob] = racing();
+    pin(&mut ann, 1);
+    bob.edit(|root| root.remove_at(&path("list.#1"))).unwrap();
+    pin(&mut bob, 2);
+    let mut docs = [ann, bob];
+    assert_eq!(merged(&mut docs).0, json!({"list": [{"id": 3}], "pinned": {"id": 2}, "done": []}));
+    let conflict = docs[0].all_conflicts().remove(0);
+    assert_eq!(conflict.values, [json!(null), json!({"id": 1})]);
+    docs[0].edit(|root| root.restore(&conflict.id)).unwrap();
+    assert!(merged(&mut docs).0["list"].as_array().unwrap().contains(&json!({"id": 1})));
+}
+
+#[test]
+fn edit_of_a_record_is_listed_if_one_that_it_had_sent_back_replaces_it() {
+    let mut docs = racing::<2>();
+    docs.iter_mut().zip(1..).for_each(|(doc, id)| pin(doc, id));
+    let [ann, bob] = &mut docs;
+    ann.merge(bob.state()).unwrap();
+    pin(ann, 1);
+    bob.edit(|root| root.key("pinned").key("paid").set(true)).unwrap();
+    bob.merge(ann.state()).unwrap();
+    assert_eq!(merged(&mut docs).1, ["record"]);
+    assert_eq!(docs[0].all_conflicts()[0].values[1], json!({"id": 2, "paid": true}));
+}
+
+#[test]
+fn removed_record_that_another_replica_sends_back_is_listed_until_it_is_restored() {
+    let [mut ann, mut bob, mut cleo] = racing();
+    pin(&mut ann, 1);
+    pin(&mut bob, 2);
+    cleo.edit(|root| root.remove_at(&path("list.#1"))).unwrap();
+    cleo.merge(ann.state()).unwrap();
+    ann.edit(|root| root.key("pinned").key("paid").set(true)).unwrap();
+    sync(&mut ann, &mut bob).unwrap();
+    let mut docs = [bob, cleo];
+    assert_eq!(merged(&mut docs).0["list"], json!([{"id": 3}]));
+    let paid = json!({"id": 1, "paid": true});
+    let conflict = docs[0].all_conflicts().into_iter().find(|it| it.values.contains(&paid)).unwrap();
+    let choice = conflict.values.iter().position(|it| *it == paid).unwrap();
+    docs[0].edit(|root| root.resolve(&conflict.id, choice)).unwrap();
+    let list = merged(&mut docs).0["list"].take();
+    assert!(list.as_array().unwrap().iter().any(|it| it["id"] == 1 && it["paid"] == true), "{list}");
+}

@@ -55,7 +55,10 @@ impl<A: Actor> Moves<'_, A> {
         if live.is_empty() {
             return Ok(false);
         }
-        let spared = self.spare_whole_values(&mut live, &dropped);
+        // The slots of those elements have gone with them.
+        let mut with_elements = erased.intersection(&all).minus(&live);
+        with_elements.union(&dropped);
+        let spared = self.spare_whole_values(&mut live, &with_elements);
         self.erase(root, &live, &spared)?;
         Ok(true)
     }

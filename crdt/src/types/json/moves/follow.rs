@@ -124,7 +124,7 @@ impl<A: Actor> Moves<'_, A> {
         // A value that has made way for another takes along what was there before that one arrived.
         for (id, dots) in &findings.displaced {
             if it.note.displaced_by.contains(id) && overlaps(dots, &it.note.taken) {
-                own.union(dots);
+                own.union(&dots.minus(&self.other_values_at_source(it)));
             }
         }
         if own.is_empty() { own } else { source.cargo().intersection(&own) }

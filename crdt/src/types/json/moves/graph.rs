@@ -109,7 +109,7 @@ impl<'j, A: Actor> Moves<'j, A> {
 
     /// Makes the next repair, and returns whether there was one. Each kind relies on those before it being done.
     pub(crate) fn repair(&self, root: &mut Edit<'_, Json<A>>, findings: &mut Findings<A>) -> Result<bool, Error<A>> {
-        if self.merge_copies(root, findings)? {
+        if self.hide_void_returns(root)? || self.merge_copies(root, findings)? {
             return Ok(true);
         }
         let passages = self.update_journal(&mut findings.journal);

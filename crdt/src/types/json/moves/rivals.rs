@@ -4,9 +4,9 @@
 //! have copied gets the name that the winner gave it, so it counts once. If the loser's copy has moved on, the winner is a
 //! rival of that move in turn. So the value ends where the move with the highest rank has put it.
 
-use causal::Actor;
+use causal::{Actor, Dot};
 
-use crate::btree::BTreeMap;
+use crate::btree::{BTreeMap, BTreeSet};
 use crate::kernel::journal::Journal;
 use crate::kernel::renaming::{Pairs, Renaming, after, old_side, push_pair};
 use crate::kernel::repair::{Address, Findings, Link};
@@ -14,6 +14,7 @@ use crate::types::json::Json;
 use crate::types::json::moves::follow::Load;
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::notes::{Arrival, Departure, LostMove, Motive, Stamp};
+use crate::types::json::notes::Kind;
 use crate::types::json::places::{container_of, is_member};
 use crate::{DotStore as _, Edit, Error};
 
@@ -199,6 +200,34 @@ impl<A: Actor> Moves<'_, A> {
         Ok(false)
     }
 
+    /// Returns the dots of the other values that have moved to the member which a move leaves.
+    pub(super) fn other_values_at_source(&self, it: &Move<A>) -> Dots<A> {
+        let mut others = Dots::new();
+        for other in self.all.iter().filter(|other| self.destination(other.id()) == Some(&it.source)) {
+            let brought = self.brought_by(other);
+            if !overlaps(&brought, &it.note.taken) {
+                others.union(&brought);
+            }
+        }
+        others
+    }
+
+    /// Hides the elements that are in their arrays only because a repair has sent them back, and that have left all the same.
+    /// Either one was removed, or two replicas have sent it back, and one has moved it on before it saw the other's repair.
+    pub(super) fn hide_void_returns(&self, root: &mut Edit<'_, Json<A>>) -> Result<bool, Error<A>> {
+        let mut hidden = BTreeSet::new();
+        for (address, _) in self.arrivals.values().filter(|(_, arrival)| arrival.stamp.is_way_back()) {
+            if self.state.is_void_return(address) && hidden.insert(address) {
+                root.hide(address)?;
+                // Without a new note of the move, this would read as a removal of the record.
+                if let Some(onward) = self.at(address).iter().find(|it| !it.has_come_back) {
+                    root.put_note_at(address, &onward.note.to_note())?;
+                }
+            }
+        }
+        Ok(!hidden.is_empty())
+    }
+
     /// Returns the dots that a move has brought to its destination, from all its sources.
     fn brought_by(&self, it: &Move<A>) -> Dots<A> {
         let mut dots = Dots::new();
@@ -234,5 +263,20 @@ impl<A: Actor> Moves<'_, A> {
         let arrival = Arrival { stamp: back.stamp().clone(), motive: Motive::Move, settles: Dots::new() };
         root.put_note_at(&lost.source, &arrival.to_note())?;
         self.note_loss(root, lost, &lost.source)
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns whether an element is one that [`Moves::hide_void_returns`] hides.
+    fn is_void_return(&self, address: &[Link<A>]) -> bool {
+        let [array @ .., Link::Item(id)] = address else { return false };
+        let Some(list) = self.place_at(array).and_then(|it| it.fields.array.store()) else { return false };
+        let Some((place, true)) = list.item(id) else { return false };
+        let mut returns = place.arrivals();
+        returns.retain(|(_, arrival)| arrival.stamp.is_way_back());
+        let is_emptied = returns.len() > 1 && (!place.shows() || place.is_remnant());
+        // A repair puts the element back before it leaves its note. A restore by the same replica comes after that note.
+        let is_by_repair = |dot: &Dot<A>| returns.iter().any(|(note, _)| note.actor == dot.actor && dot < *note);
+        (is_emptied || place.has_note(Kind::Spared)) && list.presence_of(id).into_iter().all(is_by_repair)
     }
 }
