@@ -55,27 +55,32 @@ impl<'o, A: Actor> Side<'o, A> {
         Self { root, carried: OnceCell::new() }
     }
 
-    /// Returns the dots that its moves have taken, and its repairs have replaced. O(n) once.
+    /// Returns its [carried dots](Json::carried_dots). O(n) once.
     fn carried(&self) -> &CausalContext<A> {
-        self.carried.get_or_init(|| {
-            let mut all = CausalContext::new();
-            self.root.each_open_place(&mut |address, place, _| {
-                for (_, note) in place.departures() {
-                    all.union(&note.taken);
-                    // A move ends the presence of an element, and that is no removal.
-                    if let Some(Link::Item(id)) = address.last() {
-                        all.insert(id.clone());
-                    }
+        self.carried.get_or_init(|| self.root.carried_dots())
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the dots that its moves have taken, and its repairs have replaced. They are gone, but nobody has removed them.
+    pub(super) fn carried_dots(&self) -> CausalContext<A> {
+        let mut all = CausalContext::new();
+        self.each_open_place(&mut |address, place, _| {
+            for (_, note) in place.departures() {
+                all.union(&note.taken);
+                // A move ends the presence of an element, and that is no removal.
+                if let Some(Link::Item(id)) = address.last() {
+                    all.insert(id.clone());
                 }
-                for shifted in place.shifted() {
-                    all.union(&shifted.replaced);
-                }
-                for note in place.reinsertions() {
-                    all.union(&note.replaced);
-                }
-            });
-            all
-        })
+            }
+            for shifted in place.shifted() {
+                all.union(&shifted.replaced);
+            }
+            for note in place.reinsertions() {
+                all.union(&note.replaced);
+            }
+        });
+        all
     }
 }
 
@@ -162,7 +167,7 @@ impl<'o, A: Actor> Observer<'o, A> {
                 self.note_emptied(ours, scope);
             }
             self.their_moves(ours, theirs, scope);
-            scope.is_away |= is_moved;
+            scope.is_away |= is_moved && !self.stays_at_member(ours);
             self.their_sets(ours, theirs, scope);
             self.our_notes(ours, theirs, scope);
             if !scope.is_away {
@@ -200,6 +205,11 @@ impl<'o, A: Actor> Observer<'o, A> {
 
     fn is_moved(&self, theirs: &Json<A>) -> bool {
         theirs.note_kinds().any(|(dot, kind)| kind == Kind::Moved && !self.merge.own.contains(dot))
+    }
+
+    /// Returns whether this is a member whose value no move of the delta takes. Those have taken other values from there.
+    fn stays_at_member(&self, ours: &Json<A>) -> bool {
+        is_member(&self.address) && ours.has_atoms() && !overlaps(&ours.atom_dots(), self.delta.carried())
     }
 
     /// Notes the value at the current place as this replica has it.
