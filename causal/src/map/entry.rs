@@ -52,13 +52,18 @@ impl<K: Key, V: DeserializeOwned + PartialEq> Entry<K, V> {
 
 /// Precedes a value in postcard. No CBOR begins with it.
 const POSTCARD: u8 = 0xff;
+/// The same for JSON.
+const JSON: u8 = 0xfe;
 
 /// Like [`encode`], for a value that cannot be refused. If CBOR cannot hold it, it is in postcard, which only its own type can read.
+/// Neither reads back an address within an enum that has a `tag`, which JSON does.
 pub(super) fn encode_anyhow<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
-    encode(value).or_else(|why| match postcard::to_vec(&(POSTCARD, value)) {
-        Ok(bytes) if decode::<V>(&bytes).is_ok() => Ok(bytes),
-        _ => Err(why),
-    })
+    let in_postcard = || postcard::to_vec(&(POSTCARD, value)).ok().filter(|bytes| decode::<V>(bytes).is_ok());
+    let in_json = || {
+        let bytes = [&[JSON], &serde_json::to_vec(value).ok()?[..]].concat();
+        decode(&bytes).is_ok_and(|read: V| !differ(&read, value)).then_some(bytes)
+    };
+    encode(value).or_else(|why| in_postcard().or_else(in_json).ok_or(why))
 }
 
 pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> Result<Vec<u8>, Error> {
@@ -76,6 +81,9 @@ pub(super) fn encode<V: Serialize + DeserializeOwned + PartialEq>(value: &V) -> 
 pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
     if let [POSTCARD, rest @ ..] = bytes {
         return postcard::from_bytes_exact(rest).map_err(|_| "it is postcard of another type".into());
+    }
+    if let [JSON, rest @ ..] = bytes {
+        return serde_json::from_slice(rest).map_err(|_| "it is JSON of another type".into());
     }
     // The default buffer has 4 KiB, and clearing it takes longer than decoding a small value.
     ciborium::de::from_reader_with_buffer(bytes, &mut alloc::vec![0; bytes.len().min(4096)]).map_err(|why| match why {
@@ -108,4 +116,23 @@ fn siblings<V: DeserializeOwned + PartialEq>(key: &[u8], row: &Row) -> Vec<(Dot<
 
 pub(super) fn values<V: DeserializeOwned + PartialEq>(storage: &dyn Storage, key: &[u8]) -> Result<Vec<V>, Error> {
     siblings(key, &Row::read(storage, key)?).into_iter().map(|(_, value)| value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::IpAddr;
+
+    use super::{decode, encode, encode_anyhow};
+
+    #[test]
+    fn value_that_only_a_text_format_reads_back_is_kept() {
+        #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+        #[serde(tag = "type")]
+        enum Peer {
+            Host { address: IpAddr },
+        }
+        let peer = Peer::Host { address: [192, 0, 2, 1].into() };
+        assert!(encode(&peer).is_err());
+        assert_eq!(decode(&encode_anyhow(&peer).unwrap()), Ok(peer));
+    }
 }
