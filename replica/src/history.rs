@@ -222,7 +222,7 @@ pub struct HistoryEntry {
     pub author: Author,
     /// Whether it has displaced a whole key or type. Otherwise it has left the other cells alone.
     pub is_whole: bool,
-    /// Whether it has set or removed the key's TTL.
+    /// Whether it has set or removed the key's TTL, or the key's last element.
     pub sets_ttl: bool,
     /// The expiry time that the key had before.
     pub expiry_ms: Option<u64>,

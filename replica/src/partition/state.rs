@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::history::{HiddenValues, HistoryRules};
+use crate::history::{HiddenValues, HistoryEntry, HistoryRules};
 use crate::id::{Incarnation, NodeId};
 use crate::message::claims::Roster;
 use crate::partition::anti_entropy::page_size::LastPage;
@@ -152,4 +152,6 @@ pub(super) struct History {
     pub(super) may_exist: bool,
     /// Its growth since the start. Writes that were rolled back count too, and clears do not.
     pub(super) grown_bytes: i64,
+    /// During an [undo](crate::Keys::take_back): its latest entry, which is not written yet.
+    pub(super) last_of_undo: Option<Box<HistoryEntry>>,
 }

@@ -121,7 +121,8 @@ fn replace(
         }
     }
     // A TTL that has passed would remove the value again. An unread value has none on record, and takes that of the key.
-    let has_own_ttl = entry.sets_ttl || (shown.kind.is_none() && entry.expiry_ms.is_some());
+    let is_of_ttl = entry.sets_ttl && (entry.is_whole || entry.cells.is_empty());
+    let has_own_ttl = is_of_ttl || (shown.kind.is_none() && entry.expiry_ms.is_some());
     let is_usable = has_own_ttl && entry.expiry_ms.is_none_or(|at_ms| at_ms > keys.now_ms());
     set_expiry(key, if is_usable { entry.expiry_ms } else { shown.deadline_ms }, keys)
 }

@@ -19,7 +19,7 @@ use crate::base::resp::Reply;
 use crate::history::documents::{Versions, edit_to, has_document_cells, is_document_cell, revert, value_in};
 use crate::history::restore::{put_cells, remove_cell, set_expiry, values_of};
 use crate::history::undo::timeline::Event;
-use crate::history::undo::ttls::{FieldTtl, expiry_without_undone};
+use crate::history::undo::ttls::{FieldTtl, expiry_without_undone, without_ttl};
 use crate::pipeline::Host;
 use crate::pipeline::arguments::Arguments;
 use crate::pipeline::error::{Done, Refused};
@@ -37,16 +37,13 @@ pub(super) fn undo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
         keys.write(key, &Write::Remove(CellKind::Note, Vec::new()))?;
     }
     let database = keys.namespace().unwrap_or_default();
-    let timeline = Timeline::read(&database.stored(key), &choice, &flushes_of(database, keys)?, keys)?;
+    let mut timeline = Timeline::read(&database.stored(key), &choice, &flushes_of(database, keys)?, keys)?;
     if timeline.writes == 0 {
         return Ok(Reply::Integer(0));
     }
-    let (intent, cause) = if choice.is_of_undos { (Intent::Redo, Cause::Redo) } else { (Intent::Undo, Cause::Undo) };
-    // A failure must not leave a part of the undo without its marker.
-    keys.with_intent(intent, |keys| apply(key, &timeline, keys, node)).map_err(Refused::Abort)?;
-    let expiry_ms = keys.expiry_ms(key)?;
-    let marker = HistoryEntry { taken_back: timeline.taken_back, expiry_ms, ..keys.new_history_entry(cause) };
-    keys.add_to_history(key, marker).map_err(Refused::Abort)?;
+    let intent = if choice.is_of_undos { Intent::Redo } else { Intent::Undo };
+    let taken_back = std::mem::take(&mut timeline.taken_back);
+    keys.take_back(key, intent, taken_back, |keys| apply(key, &timeline, keys, node)).map_err(Refused::Abort)?;
     Ok(Reply::count(timeline.writes))
 }
 
@@ -167,8 +164,9 @@ fn apply(key: &[u8], timeline: &Timeline, keys: &mut Keys<'_, '_>, node: &Host) 
         let now = keys.stored_cell(key, id)?;
         concurrent_increments.extend(trail.concurrent_increments(&now.live).map(|sum| (id, sum)));
         let concurrent = trail.concurrent_values(&now.live);
-        let old =
-            CellState { live: if concurrent.is_empty() { before.clone() } else { concurrent }, ..CellState::default() };
+        let live = if concurrent.is_empty() { before } else { &concurrent };
+        let live = if kept_ttl.is_some() { without_ttl(live) } else { live.clone() };
+        let old = CellState { live, ..CellState::default() };
         let expiry_of = |cell: &CellState| if id.kind == CellKind::Field { cell.field_deadline_ms(0) } else { None };
         let has_expired = [expiry_of(&old), kept_ttl.flatten()].iter().flatten().any(|at_ms| *at_ms <= keys.now_ms());
         let is_present = reading::is_present(&old.live) && !has_expired;

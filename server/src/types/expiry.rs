@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::{ByteString, CellKind, Found, Keys, NEVER, Read, Write};
+use replica::{ByteString, Cause, CellKind, Found, HistoryEntry, Keys, NEVER, Read, Write};
 
 use crate::base::resp::Reply;
 use crate::pipeline::Host;
@@ -112,6 +112,10 @@ pub(crate) fn put_expiry(keys: &mut Keys<'_, '_>, key: &[u8], expires_at_ms: u64
 /// win, and under a volatile policy the contents again, so that a concurrent eviction does not.
 pub(crate) fn remove_expiry(keys: &mut Keys<'_, '_>, key: &[u8], node: &Host) -> Result<bool, Refused> {
     if expiry_of(keys, key)?.is_none() {
+        // An undo of an earlier write must not bring its TTL back.
+        if node.buckets.history_rules.keeps_writes_of(key) {
+            keys.add_to_history(key, HistoryEntry { sets_ttl: true, ..keys.new_history_entry(Cause::Write) })?;
+        }
         return Ok(false);
     }
     if node.others_evict_by_ttl() {

@@ -350,9 +350,10 @@ fn getset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Host>) -> 
     Ok(before.into())
 }
 
-fn getdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Host>) -> Done {
+fn getdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Host>) -> Done {
     let before = string(keys, arguments.get(1))?;
-    if before.is_some() {
+    // An undo of an earlier deletion must know of this one.
+    if before.is_some() || node.buckets.history_rules.keeps_writes_of(arguments.get(1)) {
         keys.apply(arguments.get(1), &Write::RemoveKey)?;
     }
     Ok(before.into())

@@ -187,6 +187,12 @@ impl Partition {
             }
             return Err(refused);
         }
+        // A key loses its TTL with its last element.
+        if let Some(logged) =
+            open.logged.as_mut().filter(|it| !it.cells.is_empty() && pending.env.expiry_sweep.is_none())
+        {
+            logged.sets_ttl |= open.was_present && !open.record.is_present();
+        }
         self.end_history(&mut open, expiry_ms, &pending.env);
         let entries = std::mem::take(&mut open.entries);
         if pending.changes.len() == events_before {

@@ -248,19 +248,38 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         for entry in entries {
-            // The entry of a hidden value is named after that value, so another node may have written it already.
-            let is_new = entry.cause.section() == Section::Writes;
-            let notes = entry.into_notes(key, self.mint());
-            if is_new && pending.takes_unlisted() {
-                let mut open = PlainKey::default();
-                if let Some(mut plain) = PlainWrite::open(self, txn, &mut open, HISTORY, pending)? {
-                    plain.put_new_notes(&notes);
-                    continue;
-                }
+            if let Some(earlier) = self.history.last_of_undo.take() {
+                self.put_entry_in_history(txn, key, *earlier, pending)?;
             }
-            self.write_history(txn, &Write::Put(CellKind::Note, notes), pending)?;
+            // An entry of several parts would repeat the ids that it takes back.
+            if matches!(entry.cause, Cause::Undo | Cause::Redo) && entry.taken_back.is_empty() && entry.cells.len() < 2
+            {
+                self.history.last_of_undo = Some(Box::new(entry));
+            } else {
+                self.put_entry_in_history(txn, key, entry, pending)?;
+            }
         }
         Ok(())
+    }
+
+    fn put_entry_in_history(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        entry: HistoryEntry,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
+        // The entry of a hidden value is named after that value, so another node may have written it already.
+        let is_new = entry.cause.section() == Section::Writes;
+        let notes = entry.into_notes(key, self.mint());
+        if is_new && pending.takes_unlisted() {
+            let mut open = PlainKey::default();
+            if let Some(mut plain) = PlainWrite::open(self, txn, &mut open, HISTORY, pending)? {
+                plain.put_new_notes(&notes);
+                return Ok(());
+            }
+        }
+        self.write_history(txn, &Write::Put(CellKind::Note, notes), pending)
     }
 
     pub(in crate::partition) fn write_history(

@@ -1,6 +1,6 @@
 //! Reads the writes of a key, and tells those that an undo takes back from those that stay.
 //!
-//! An undo ends with a *marker*, an entry with the ids of what it has taken back. The result of the next undo depends only on which
+//! The last entry of an undo is its *marker*, which has the ids of what it has taken back. The result of the next undo depends only on which
 //! writes count. So the writes of an earlier undo never do, nor those that it has taken back.
 
 use std::cmp::Reverse;

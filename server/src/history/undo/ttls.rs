@@ -3,18 +3,22 @@
 //! A write can change a value and leave its TTL, or the reverse, so each is followed back by itself.
 
 use crdt::Hlc;
+use crdt::rules::Label;
 use replica::{Cause, Cell, CellState, OldCell, Untouched};
 
 use crate::history::undo::timeline::Event;
 
 /// Returns the key's expiry time without the writes that are not kept, given the present one.
 pub(super) fn expiry_without_undone(events: &[Event], now_ms: Option<u64>) -> Option<u64> {
-    let (mut result, mut after) = (now_ms, now_ms);
-    for Event { entry, is_kept, .. } in
-        events.iter().filter(|event| event.is_kept || event.entry.cause != Cause::Expiry)
-    {
-        // A key also loses its TTL with its last element.
-        let changes_ttl = entry.sets_ttl || entry.expiry_ms != after;
+    let mut result = now_ms;
+    // The expiry time after the event, unless that has ended the key.
+    let mut after = Some(now_ms);
+    for Event { entry, is_kept, .. } in events {
+        if !is_kept && entry.cause == Cause::Expiry {
+            after = None;
+            continue;
+        }
+        let changes_ttl = entry.sets_ttl || after.is_some_and(|after| after != entry.expiry_ms);
         match (changes_ttl, is_kept) {
             (true, true) => break,
             // The entry of a flush knows nothing of this key.
@@ -22,7 +26,7 @@ pub(super) fn expiry_without_undone(events: &[Event], now_ms: Option<u64>) -> Op
             (true, false) => result = entry.expiry_ms,
             (false, _) => {}
         }
-        after = entry.expiry_ms;
+        after = Some(entry.expiry_ms);
     }
     result
 }
@@ -66,4 +70,13 @@ impl<'e> FieldTtl<'e> {
         // A write that would have found the field expired has no TTL to keep.
         field.field_deadline_ms(0).filter(|at_ms| *at_ms > self.set_ms)
     }
+}
+
+/// Returns a field without its TTL.
+pub(super) fn without_ttl(field: &Cell) -> Cell {
+    let mut rest = Cell::new();
+    for (dot, entry) in field.iter().filter(|(dot, entry)| Label::field_ttl(dot, entry).is_none()) {
+        rest.insert(*dot, entry.clone());
+    }
+    rest
 }

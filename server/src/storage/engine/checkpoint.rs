@@ -14,8 +14,8 @@ use crate::storage::generation::{Edit, Generation};
 pub(super) const CHUNK_BYTES: usize = 16 * 1024 * 1024;
 /// The memory of an edit in a chunk, besides its key and value.
 const EDIT_BYTES: usize = 64;
-/// The prefix of the log of dots.
-const DOT_LOG: &[u8] = b"L";
+/// The tables of keys, of cells and of the log of dots. A core knows which of their records the engine has.
+const KNOWN_TABLES: &[u8] = b"KCL";
 
 /// Changes in the order in which an engine takes them.
 #[derive(Default)]
@@ -108,9 +108,8 @@ pub(super) fn write_all_but_last<'c>(changes: Sorted<'c>, engine: &dyn Engine) -
     let mut chunk = Vec::new();
     let mut bytes = 0;
     for (key, value) in changes.edits {
-        // A job that was pushed and popped since the last checkpoint needs no tombstone. The log of dots is not looked up: it has
-        // many removals, and a core lists only those of stored entries.
-        if value.is_none() && !key.starts_with(DOT_LOG) && engine.get(key) == Ok(None) {
+        // A record that was put and removed since the last checkpoint needs no tombstone.
+        if value.is_none() && !KNOWN_TABLES.contains(&key[0]) && engine.get(key) == Ok(None) {
             continue;
         }
         if bytes >= CHUNK_BYTES {

@@ -221,6 +221,37 @@ fn key_comes_back_if_the_ttl_that_has_ended_it_is_undone() {
     assert_eq!(app.run_pipeline(&["HGET kept f", "TTL kept", "EXISTS ended"]), ["v", "-1", "0"]);
 }
 
+/// Each row has the writes before, the one to undo and the later ones. The short TTLs pass before the undo.
+#[test]
+fn undo_of_a_write_of_a_ttl_equals_a_replay_after_that_has_passed() {
+    let rows = [
+        ("SET @ a PX 1500", "PERSIST @", "SET @ c KEEPTTL; PERSIST @"),
+        ("SET @ a PX 1500", "PERSIST @", "GETEX @ PERSIST"),
+        ("SET @ a PX 1500", "PERSIST @", "SET @ c KEEPTTL"),
+        ("SET @ a PX 1500", "DEL @", "GETDEL @; APPEND @ z"),
+        ("RPUSH @ a; PEXPIRE @ 1500", "PERSIST @", "LPOP @; RPUSH @ new"),
+        ("SET @ a PXAT 9000000000000", "PEXPIRE @ 1500", "SET @ c KEEPTTL"),
+        ("SET @ 1 PXAT 9000000000000", "PEXPIRE @ 1500", "INCR @"),
+        ("HSET @ f a g b", "HPEXPIRE @ 1500 FIELDS 1 f", "HSETEX @ KEEPTTL FIELDS 1 f c"),
+    ];
+    let node = in_memory(&[]);
+    let [mut app, mut deploy, _] = with_users(&node);
+    for (row, (before, undone, later)) in rows.into_iter().enumerate() {
+        let [key, replayed] = [format!("k{row}"), format!("replayed{row}")];
+        let on = |key: &str, commands: &str| commands.replace('@', key);
+        run_all(&mut app, &on(&key, before));
+        run_all(&mut deploy, &on(&key, undone));
+        run_all(&mut app, &[on(&key, later), on(&replayed, before), on(&replayed, later)].join("; "));
+    }
+    std::thread::sleep(Duration::from_millis(1_600));
+    undo(&node, "--since 1h --user one --yes");
+    for (row, commands) in rows.into_iter().enumerate() {
+        let reads = "GET @; LRANGE @ 0 -1; HGET @ f; HTTL @ FIELDS 1 f; PEXPIRETIME @";
+        let [undone, replayed] = ["k", "replayed"].map(|key| app.run_all(&reads.replace('@', &format!("{key}{row}"))));
+        assert_eq!(undone, replayed, "{commands:?}");
+    }
+}
+
 #[test]
 fn undo_in_a_document_keeps_the_later_edits_of_other_places() {
     let node = in_memory(&[]);

@@ -33,6 +33,27 @@ impl Keys<'_, '_> {
         result
     }
 
+    /// Makes the writes of an undo or a redo in one key. Their last entry is its *marker*, which has the ids that it takes back.
+    ///
+    /// # Errors
+    /// Those of `write`. The call must then fail, or a part of the undo would stay without its marker.
+    pub fn take_back(
+        &mut self,
+        key: &[u8],
+        intent: Intent,
+        taken_back: Vec<u64>,
+        write: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let written = self.with_intent(intent, write);
+        let last = self.partitions.current_mut().history.last_of_undo.take();
+        written?;
+        let last = match last {
+            Some(last) => *last,
+            None => HistoryEntry { expiry_ms: self.expiry_ms(key)?, ..self.new_history_entry(Cause::of_write(intent)) },
+        };
+        self.add_to_history(key, HistoryEntry { taken_back, ..last })
+    }
+
     /// Makes writes that replace a value and then give it its old TTL again. To the history, they have left the TTL alone.
     pub fn keeping_ttl<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
         self.pending_write.env.keeps_ttl = true;
