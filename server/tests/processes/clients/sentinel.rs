@@ -14,7 +14,7 @@ use crate::test_ca::Authority;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn index_of(name: &str) -> usize {
-    NAMES.iter().position(|it| *it == name).unwrap()
+    NAMES.iter().position(|it| *it == name).expect("it is one of the names")
 }
 
 fn master_at(client: &mut Client) -> String {
@@ -95,14 +95,13 @@ fn client_with_tls_is_given_the_ports_for_tls_also_in_a_failover() {
     }
 
     let other = (master + 1) % 3;
-    let mut subscribers = [nodes[other].client(), Client::over(authority.connect(&addresses[other], None).unwrap())];
-    for subscriber in &mut subscribers {
-        subscriber.run("SUBSCRIBE +switch-master");
-    }
+    let mut plain = nodes[other].client();
+    let mut secure = Client::over(authority.connect(&addresses[other], None).unwrap());
+    plain.run("SUBSCRIBE +switch-master");
+    secure.run("SUBSCRIBE +switch-master");
     nodes[master].kill();
-    for (mut subscriber, all) in subscribers.into_iter().zip([nodes.each_ref().map(|it| it.address.clone()), addresses])
-    {
-        let message = subscriber.receive_text();
+    let plain_addresses = nodes.each_ref().map(|it| it.address.clone());
+    for (message, all) in [(plain.receive_text(), plain_addresses), (secure.receive_text(), addresses)] {
         let switch = |new: &String| format!("any {} {new}", all[master]).replace(':', " ");
         assert!(all.iter().any(|new| message.ends_with(&switch(new))), "{message}");
     }
@@ -114,7 +113,7 @@ fn node_is_a_sentinel_only_at_the_port_for_that() {
     let node = in_memory(&["--sentinel-listen", &address, "--requirepass", "secret"]);
     let [mut sentinel, mut client] = [&address, &node.address].map(|it| Client::connect(it));
     assert!(sentinel.run("ROLE").contains("NOAUTH"));
-    assert_eq!(sentinel.run_all("AUTH secret; ROLE"), "OK; sentinel\nmymaster");
+    assert_eq!(sentinel.run_all("AUTH secret; ROLE"), "OK; sentinel mymaster");
     assert_eq!(master_at(&mut sentinel), node.address);
     assert_eq!(values_of(&sentinel.run("HELLO"), "mode"), ["sentinel"]);
     assert_eq!(sentinel.info("redis_mode"), "sentinel");
