@@ -16,7 +16,8 @@ impl Capabilities {
     pub const PEER_PROOFS: Self = Self(1 << 56);
     /// Its shell keeps a lock, so that changes of the cluster metadata at different nodes apply in turn.
     pub const METADATA_LOCK: Self = Self(1 << 57);
-    /// It votes on the proposals of [decisions](crate::Procedures::is_decision), and keeps [history](crate::Core::set_history).
+    /// It votes on the proposals of [decisions](crate::Procedures::is_decision), keeps [history](crate::Core::set_history), and reads
+    /// [short deltas](crate::Settings::shortens_deltas).
     pub const PROPOSALS: Self = Self(1 << 58);
     /// All capabilities of this build.
     pub const OURS: Self = Self(Self::REQUIRED.0 | Self::PEER_PROOFS.0 | Self::METADATA_LOCK.0 | Self::PROPOSALS.0);

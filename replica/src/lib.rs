@@ -190,7 +190,7 @@ pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};
 #[doc(hidden)]
 pub use residual::Residual;
 #[doc(hidden)]
-pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
+pub use store::{Batch, BatchSeq, MAX_BLOCK_BYTES, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
 #[doc(hidden)]
 pub use vector_clock::{Context, MAX_RUN_EVENTS};
 

@@ -482,7 +482,7 @@ impl Partition {
         }
         self.is_dirty = true;
         if self.is_alone() {
-            txn.log_dot(self.id, &wal::dot_event(&dot));
+            txn.log_bare_dot(self.id, dot);
         } else if !self.proposed.is_trial {
             self.log(txn, &dot, place);
         }

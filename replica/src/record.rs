@@ -4,7 +4,7 @@
 //! 'M' p:2                                         -> Meta       clock and residual of the partition
 //! 'A' p:2 number:4                                -> Actor      the actor table of the partition's packed records
 //! 'K' p:2 h:6 len:4 key                           -> KeyRecord  per-key data; a string's one cell
-//! 'C' p:2 h:6 len:4 key kind:1 name               -> CellState  one member or field
+//! 'C' p:2 h:6 len:4 key kind:1 name               -> CellState  one member or field; or a block of such cells
 //! 'L' p:2 node:16 incarnation:4 counter:8         -> Place      what an event touched, until it is stable
 //! 'R' p:2 node:16 incarnation:4 counter:8         -> Place      where a counter's reset waits to settle
 //! 'X' p:2 h:6 len:4 key [kind:1 name]             -> Place      where a residual waits for the clock
@@ -184,6 +184,20 @@ fn table_prefix(table: u8, partition: PartitionId) -> Vec<u8> {
     key.push(table);
     key.extend_from_slice(&partition.number().to_be_bytes());
     key
+}
+
+/// Returns the length of the common prefix of two paths.
+#[inline]
+pub(crate) fn common_len(one: &[u8], other: &[u8]) -> usize {
+    let mut len = 0;
+    for (own, theirs) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
+        let difference = u64::from_le_bytes(*own) ^ u64::from_le_bytes(*theirs);
+        if difference != 0 {
+            return len + difference.trailing_zeros() as usize / 8;
+        }
+        len += 8;
+    }
+    len + one[len..].iter().zip(&other[len..]).take_while(|(own, theirs)| own == theirs).count()
 }
 
 /// Appends parts to a path.
@@ -498,7 +512,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError>
 pub(crate) fn check_version(bytes: &[u8]) -> Result<&[u8], StoreError> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
-        Some(_) if bytes == DAMAGED => Err(StoreError("a record is damaged".to_owned())),
+        Some(_) if bytes.starts_with(DAMAGED) => Err(StoreError("a record is damaged".to_owned())),
         Some((version, _)) => Err(StoreError(format!("a record has version {version}, this build supports {VERSION}"))),
         None => Err(StoreError("a record is empty".to_owned())),
     }

@@ -1,5 +1,6 @@
 //! The storage interface. An event reads records while it is handled, and writes one atomic batch at the end.
 
+mod block;
 #[cfg(test)]
 pub(crate) mod counting;
 mod scan;
@@ -17,9 +18,17 @@ use crate::error::StoreError;
 use crate::record::{self, PREFIX_REMOVAL};
 use crate::wal::Change;
 
+#[cfg(test)]
+pub(crate) use {
+    block::tests::random_cell,
+    txn::tests::{partition, scanned},
+};
+
+pub use block::MAX_BLOCK_BYTES;
+pub(crate) use block::{Contents, is_block};
 pub(crate) use table::{DATA_TABLES, Table};
 pub(crate) use tree::{Hint, MAX_SHARING_BYTES, shared_bytes};
-pub(crate) use txn::Txn;
+pub(crate) use txn::{IN_DAMAGED_BLOCK, Txn};
 
 /// An ordered map of byte strings.
 ///

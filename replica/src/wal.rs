@@ -6,6 +6,8 @@
 //! value  = events_len:4 events value                                   for the kinds 5 to 7
 //! event  = 1 node:16 incarnation:4 counter:4 place_len:4 place         a dot; without a place if no replica needs it
 //!        | 2 count:1 keys:8 ..                                         the partition's keys: all, and by namespace
+//!        | 3 count:4                                                   so many dots follow the last one, without places
+//!        | 4 shared:1 len:1 rest                                       the next dot; its place starts as that of the last event 1
 //! ```
 //! The core leaves the checksum zero, for the shell to fill in. The shell may add records of other kinds.
 //!
@@ -13,6 +15,8 @@
 //! and its log of dots reach the store at checkpoints, and [`Replay`](crate::Replay) rebuilds them in between.
 
 pub(crate) mod splice;
+
+use std::ops::Range;
 
 use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
 use crate::model::feed;
@@ -27,6 +31,8 @@ const REMOVE_WITH_EVENTS: u8 = 6;
 const SPLICE: u8 = 7;
 const DOT: u8 = 1;
 const COUNTS: u8 = 2;
+const RUN: u8 = 3;
+const NEXT: u8 = 4;
 
 /// The length of a record's kind and lengths.
 pub const HEADER_BYTES: usize = 9;
@@ -211,8 +217,10 @@ impl<'a> Changes<'a> {
 /// A change of a partition's clock or counts.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event<'a> {
-    /// A dot, with its record in the log of dots unless that is empty.
-    Dot(Dot, &'a [u8]),
+    /// A dot, with the two parts of its record in the log of dots, unless that is empty.
+    Dot(Dot, [&'a [u8]; 2]),
+    /// The first and the last of consecutive dots that need no such record.
+    Run(Dot, Dot),
     /// The number of keys, followed by that of each namespace but the default one.
     Counts(&'a [[u8; 8]]),
 }
@@ -222,7 +230,7 @@ const DOT_BYTES: usize = 29;
 
 /// Returns the event of a dot whose place no replica needs.
 #[inline]
-pub(crate) fn dot_event(dot: &Dot) -> [u8; DOT_BYTES] {
+fn dot_event(dot: &Dot) -> [u8; DOT_BYTES] {
     let mut event = [0; DOT_BYTES];
     event[0] = DOT;
     event[1..17].copy_from_slice(dot.actor.node.0.as_bytes());
@@ -253,20 +261,101 @@ pub(crate) fn take_dot(bytes: &[u8]) -> Option<(Dot, &[u8], &[u8])> {
     Some((Dot { actor, counter: u32::from_le_bytes(*counter).into() }, place, rest))
 }
 
-pub(crate) fn write_counts(events: &mut Vec<u8>, live_keys: u64, by_namespace: &[u64]) {
-    events.extend_from_slice(&[COUNTS, 1 + by_namespace.len() as u8]);
-    events.extend_from_slice(&live_keys.to_le_bytes());
-    by_namespace.iter().for_each(|keys| events.extend_from_slice(&keys.to_le_bytes()));
+/// The events of one partition that no record has taken along yet.
+#[derive(Debug, Default)]
+pub(crate) struct Events {
+    pub(crate) partition: u16,
+    bytes: Vec<u8>,
+    /// If they end with dots without places: the last of those, and the number that have followed the first.
+    run: Option<(Dot, u32)>,
+    /// The last dot with a place, and the last whole place in `bytes`.
+    placed: Option<(Dot, Range<usize>)>,
+}
+
+#[inline]
+fn follows(dot: &Dot, last: &Dot) -> bool {
+    dot.counter == last.counter + 1 && dot.actor == last.actor
+}
+
+impl Events {
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    #[inline]
+    pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+        self.run = None;
+        self.placed = None;
+    }
+
+    /// Adds the [event](write_dot) of a dot with its place. It `may_join` the one before it.
+    #[inline]
+    pub(crate) fn add_dot(&mut self, dot: Dot, event: &[u8], may_join: bool) {
+        self.run = None;
+        let place = &event[DOT_BYTES..];
+        if let Some((last, whole)) = &mut self.placed
+            && follows(&dot, last)
+            && let shared = record::common_len(place, &self.bytes[whole.clone()]).min(u8::MAX.into())
+            && let Ok(len) = u8::try_from(place.len() - shared)
+        {
+            last.counter += 1;
+            self.bytes.extend_from_slice(&[NEXT, shared as u8, len]);
+            return self.bytes.extend_from_slice(&place[shared..]);
+        }
+        self.bytes.extend_from_slice(event);
+        self.placed = may_join.then_some((dot, self.bytes.len() - place.len()..self.bytes.len()));
+    }
+
+    /// Adds a dot whose place no replica needs. It `may_join` a run of such dots.
+    #[inline]
+    pub(crate) fn add_bare_dot(&mut self, dot: Dot, may_join: bool) {
+        let Some((last, count)) = self.run.as_mut().filter(|(last, _)| follows(&dot, last)) else {
+            self.placed = None;
+            self.bytes.extend_from_slice(&dot_event(&dot));
+            self.run = may_join.then_some((dot, 0));
+            return;
+        };
+        if *count == 0 {
+            self.bytes.extend_from_slice(&[RUN, 0, 0, 0, 0]);
+        }
+        last.counter += 1;
+        *count += 1;
+        *self.bytes.last_chunk_mut().expect("a run ends with its count") = count.to_le_bytes();
+    }
+
+    pub(crate) fn add_counts(&mut self, live_keys: u64, by_namespace: &[u64]) {
+        self.run = None;
+        self.bytes.extend_from_slice(&[COUNTS, 1 + by_namespace.len() as u8]);
+        self.bytes.extend_from_slice(&live_keys.to_le_bytes());
+        by_namespace.iter().for_each(|keys| self.bytes.extend_from_slice(&keys.to_le_bytes()));
+    }
 }
 
 /// Iterates over the events of a change, up to the first that is malformed.
 pub(crate) fn events<'a>(change: &Change<'a>) -> impl Iterator<Item = Event<'a>> + use<'a> {
     let mut bytes = change.events;
+    let mut last = None;
     std::iter::from_fn(move || match bytes {
         [DOT, ..] => {
             let (dot, place, rest) = take_dot(bytes)?;
             bytes = rest;
-            Some(Event::Dot(dot, place))
+            last = Some((dot, place));
+            Some(Event::Dot(dot, [place, &[]]))
+        }
+        [NEXT, shared, len, rest @ ..] => {
+            let (dot, whole) = last.as_mut()?;
+            let own;
+            (own, bytes) = rest.split_at_checked(usize::from(*len))?;
+            dot.counter += 1;
+            Some(Event::Dot(*dot, [whole.get(..usize::from(*shared))?, own]))
+        }
+        [RUN, rest @ ..] => {
+            let (count, rest) = rest.split_first_chunk()?;
+            bytes = rest;
+            let (first, _) = last.take()?;
+            Some(Event::Run(first, Dot { counter: first.counter + u64::from(u32::from_le_bytes(*count)), ..first }))
         }
         [COUNTS, count, rest @ ..] => {
             let counts;

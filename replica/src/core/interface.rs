@@ -108,6 +108,12 @@ pub struct Settings {
     /// If set, work that reads or edits more records than this becomes a [`Job`](crate::Job). The shell must then call
     /// [`Core::take_job`](crate::Core::take_job) after each event.
     pub job_records: Option<u64>,
+    /// A set, hash or sorted set of up to this size is stored as one record, and a list or stream in blocks of half that, up to
+    /// 16 KiB. Other nodes notice nothing. With 0 it writes only what release 0.6.0 reads.
+    pub block_bytes: usize,
+    /// Whether a delta names a key once for all its elements. Every node must have
+    /// [`Capabilities::PROPOSALS`](crate::Capabilities::PROPOSALS).
+    pub shortens_deltas: bool,
 }
 
 impl Default for Settings {
@@ -130,6 +136,8 @@ impl Default for Settings {
             expiry_grace_ms: 60 * 60 * 1_000,
             labels_ttls: true,
             job_records: None,
+            block_bytes: 2_048,
+            shortens_deltas: false,
         }
     }
 }

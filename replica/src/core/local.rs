@@ -112,6 +112,8 @@ impl Local {
         // No answer to an earlier incarnation, and no run of replies for another core, may match this core's tickets.
         let core_tag = partitions.iter().map(|partition| u64::from(partition.id.number())).min().unwrap_or(0);
         let last_ticket = core_tag << 54 | u64::from(me.incarnation.0 % (1 << 21)) << 32;
+        let mut table = Table::new(partitions.iter().map(|partition| partition.id));
+        table.set_block_bytes(settings.block_bytes);
         Ok(Self {
             me,
             settings,
@@ -119,7 +121,7 @@ impl Local {
             is_only_node: false,
             needs_incarnation: false,
             tick_count: 0,
-            table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
+            table: RefCell::new(table),
             partitions: Partitions::new(partitions),
             partitions_to_bootstrap: BTreeSet::new(),
             jobs: Jobs::default(),

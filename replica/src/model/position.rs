@@ -43,6 +43,14 @@ impl Position {
         ranked.unwrap_or_else(|| Self::after(last.unwrap_or_default(), dot))
     }
 
+    /// Returns the position for the next element of one push, at the tail or at the head. That of the element before it has the
+    /// previous dot. It is faster than the two above, but returns `None` near the end of the ranks.
+    #[must_use]
+    pub fn pushed_next(previous: &[u8], is_at_tail: bool) -> Option<Self> {
+        let previous = Pushed::of(previous).filter(|_| (2..u64::MAX).contains(&rank(previous)))?;
+        Some(Self(previous.next(is_at_tail).name().to_vec()))
+    }
+
     /// Returns a position before the first element.
     #[must_use]
     pub fn before(first: &[u8], dot: &Dot) -> Self {
@@ -122,6 +130,34 @@ impl Position {
     }
 }
 
+/// A name that has the length of a position at an end of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pushed([u8; RANK_BYTES + UNIQUE_BYTES]);
+
+impl Pushed {
+    #[inline]
+    pub(crate) fn of(name: &[u8]) -> Option<Self> {
+        name.as_array().copied().map(Self)
+    }
+
+    #[inline]
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Returns the position of the next element of the same push, which is after this one or before it.
+    #[inline]
+    pub(crate) fn next(mut self, is_after: bool) -> Self {
+        let rank = rank(&self.0).wrapping_add_signed(if is_after { 1 } else { -1 });
+        self.0[..RANK_BYTES].copy_from_slice(&rank.to_be_bytes());
+        // The counter stands before the last byte.
+        let end = self.0.last_chunk_mut().expect("a position has an end");
+        *end = u64::from_be_bytes(*end).wrapping_add(1 << 8).to_be_bytes();
+        self
+    }
+}
+
+#[inline]
 fn rank(name: &[u8]) -> u64 {
     let mut rank = [0; RANK_BYTES];
     let known = name.len().min(RANK_BYTES);
@@ -157,6 +193,14 @@ mod tests {
                 list.insert(at, position.into_name());
             }
             list.windows(2).all(|pair| pair[0] < pair[1])
+        }
+
+        fn next_position_of_a_push_is_that_of_a_push_with_the_next_dot(at: u64, counter: u32) -> bool {
+            let [dot, next] = [1, 2].map(|step| dot(1, u64::from(counter) + step));
+            let at = crdt::Hlc(at);
+            let (last, first) = (Position::pushed_last(None, at, &dot).0, Position::pushed_first(None, at, &dot).0);
+            Position::pushed_next(&last, true) == Some(Position::pushed_last(Some(&last), at, &next))
+                && Position::pushed_next(&first, false) == Some(Position::pushed_first(Some(&first), at, &next))
         }
 
         fn concurrent_inserts_at_one_spot_get_distinct_positions(at: u64) -> bool {

@@ -303,7 +303,8 @@ impl Partition {
         if open.kind() != Some(kind) {
             return Ok(Some((open.kind(), None)));
         }
-        txn.read(open.cell_path(kind, name), |record| match record {
+        let count = open.size().1;
+        let read = |record: Option<&[u8]>| match record {
             Some(record) => {
                 // A cell may have several entries, as a score with increments does. Nothing in a plain key has expired.
                 let of_any_cell =
@@ -312,6 +313,7 @@ impl Partition {
                 Some((Some(kind), Some(value)))
             }
             None => Some((Some(kind), None)),
-        })
+        };
+        Ok(txn.find_among(open.cell_path(kind, name), count, read)?.0)
     }
 }

@@ -100,12 +100,15 @@ impl World<'_> {
             durability,
             timeout_ms: 1_000,
             repeats_writes: if self.plan.once { crate::RetryPolicy::Once } else { crate::RetryPolicy::IfEnded },
+            shortens_deltas: self.plan.once,
             answer_bytes,
             stand_in_bytes,
             log_bytes,
             verify_every_ms: 500,
             // After every other boot, all but the smallest requests become jobs.
             job_records: (boots / 2 + n).is_multiple_of(2).then_some(8),
+            // Most blocks are tiny, so that keys change their form all the time.
+            block_bytes: [96, 2_048, 160, 0, 64][(n + boots) % 5],
             // Copies of a disk may live on longer than the whole run lasts.
             over_after_ms: if self.plan.copies { u64::MAX } else { 0 },
             ..Settings::default()

@@ -76,7 +76,7 @@ fn read_key(keys: &Keys<'_, '_>, key: u8) -> Result<Option<(Value, Option<u64>)>
 fn start(disk: &Disk, incarnation: u32) -> Core {
     let me = Actor { node: id(0), incarnation: Incarnation(incarnation) };
     let (durability, job_records) = (Durability::Flushed, Some(40));
-    let settings = Settings { durability, job_records, verify_every_ms: 500, ..Settings::default() };
+    let settings = Settings { durability, job_records, verify_every_ms: 500, block_bytes: 160, ..Settings::default() };
     let mut core = Core::new(me, settings, [partition()].into_iter(), &disk.store).unwrap();
     core.use_server_features(&disk.store).unwrap();
     core.set_table_limit([1, 1_000, usize::MAX][incarnation as usize % 3]);

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::iter::Peekable;
 use std::ops::ControlFlow;
 
-use crate::error::StoreError;
+use crate::error::{DAMAGED, StoreError};
 use crate::store::table::Removals;
 use crate::store::tree::{Direction, Joiner, Lookup, Node, Path, Scan, ScanItem, Span, Tree, span_end};
-use crate::store::{Store, Table, Visit, prefix_end};
+use crate::store::{Store, Table, Visit, block, prefix_end};
 
 /// The size of the first load of a scan, for callers that stop early. Each further one is four times as large. After
 /// the last, the scan reads the store without keeping anything.
@@ -227,7 +227,7 @@ impl Scanner<'_> {
                     return ControlFlow::Break(());
                 }
                 if !self.with_removals(|all| all.iter().any(|removals| removals.hides(path))) {
-                    return visit(path, value);
+                    return visit(path, if block::is_damaged(path, value) { DAMAGED } else { value });
                 }
                 // A large removed key is skipped at once.
                 next = self.with_removals(|all| {

@@ -18,10 +18,11 @@ use smallvec::SmallVec;
 
 use crate::id::{PARTITIONS, PartitionId};
 use crate::record::PathStart;
+use crate::store::MAX_BLOCK_BYTES;
 use crate::store::table::edit::Undo;
 use crate::store::table::evict::Hand;
 use crate::store::tree::Tree;
-use crate::wal::Change;
+use crate::wal::{Change, Events};
 
 pub(super) use edit::{Logging, Mark};
 pub(super) use removals::Removals;
@@ -111,14 +112,16 @@ pub(crate) struct Table {
     pub(crate) wal: Vec<u8>,
     /// The length of `wal` when the current transaction began.
     committed_wal_bytes: usize,
-    /// Events that the next record of `wal` takes along, and their partition.
-    events: (Vec<u8>, u16),
+    /// Events that the next record of `wal` takes along.
+    events: Events,
     /// Records that the transaction keeps rewriting. They are logged once, when it ends.
     deferred_paths: BTreeSet<Vec<u8>>,
     undo: Undo,
     pub(super) held: held::HeldRecord,
     /// See [`Core::log_splices`](crate::Core::log_splices).
     pub(crate) logs_splices: bool,
+    /// See [`Settings::block_bytes`](crate::Settings::block_bytes).
+    pub(super) block_bytes: usize,
     /// The number of records that transactions have read or edited.
     pub(crate) visited_records: std::cell::Cell<u64>,
 }
@@ -150,11 +153,12 @@ impl Table {
             hand: Hand::default(),
             wal: Vec::new(),
             committed_wal_bytes: 0,
-            events: (Vec::new(), 0),
+            events: Events::default(),
             deferred_paths: BTreeSet::new(),
             undo: Undo::default(),
             held: held::HeldRecord::default(),
             logs_splices: false,
+            block_bytes: 0,
             visited_records: 0.into(),
         }
     }
@@ -202,6 +206,10 @@ impl Table {
             }
         }
         Tree::prefetch(&lookups);
+    }
+
+    pub(crate) fn set_block_bytes(&mut self, bytes: usize) {
+        self.block_bytes = bytes.min(MAX_BLOCK_BYTES);
     }
 
     pub(crate) fn set_limit(&mut self, limit_bytes: usize) {
@@ -293,13 +301,17 @@ impl Table {
         std::mem::replace(&mut self.wal, buffer)
     }
 
+    /// Returns a table with the same settings, which knows nothing of these partitions.
+    pub(crate) fn empty_like(&self, ids: &[PartitionId]) -> Self {
+        Self { logs_splices: self.logs_splices, block_bytes: self.block_bytes, ..Self::new(ids.iter().copied()) }
+    }
+
     /// Returns a table with a snapshot of these partitions, for a job.
     pub(crate) fn fork(&self, ids: &[PartitionId]) -> Self {
         let mut fork = Self {
             stored_checkpoint: self.stored_checkpoint,
             is_store_empty: self.is_store_empty,
-            logs_splices: self.logs_splices,
-            ..Self::new(ids.iter().copied())
+            ..self.empty_like(ids)
         };
         for number in ids.iter().map(|id| usize::from(id.number())) {
             fork.partitions[number].clone_from(&self.partitions[number]);

@@ -20,10 +20,10 @@ use smallvec::SmallVec;
 use crate::record::PathStart;
 
 use buffer::Comparer;
-pub(super) use buffer::{Joiner, Path};
+pub(super) use buffer::{Joiner, Path, PathBuf};
 pub(crate) use buffer::{MAX_SHARING_BYTES, shared_bytes};
 pub(super) use node::{ABSENT, CREATED, DIRTY, Flags, Node, SHARED_BYTES, UNKNOWN, UNLOGGED, WRITTEN};
-pub(super) use value::{Scratch, Value};
+pub(super) use value::{Scratch, Value, copy_short};
 
 /// The paths from the first up to, and not including, the second. `None` is the end of the table.
 pub(super) type Span<'p> = (&'p [u8], Option<&'p [u8]>);
@@ -54,28 +54,49 @@ pub(super) enum Lookup<'t> {
 
 /// The place at which a lookup has ended, which saves an edit its search. It is checked before use, so it may be stale.
 ///
-/// Each byte, from the lowest, is one more than the index of a child, and at last that of a slot.
+/// Each byte, from the lowest, is one more than the index of a child, and at last that of a slot. The highest is not.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Hint(u64);
 
 impl Hint {
+    /// The cell has a record of its own, or is to get one. That is not checked.
+    pub(crate) const OWN_RECORD: Self = Self(1 << 62);
+    /// So are its neighbours: it is of a set, hash or sorted set that has no block.
+    const UNPACKED: Self = Self(1 << 63);
+    const PLACE: u64 = u64::MAX >> 8;
+
+    #[inline]
+    pub(super) fn is_of_own_record(self) -> bool {
+        self.0 & !Self::PLACE != 0
+    }
+
+    #[inline]
+    pub(super) fn with_own_record(self) -> Self {
+        Self(self.0 | Self::OWN_RECORD.0)
+    }
+
+    #[inline]
+    pub(super) fn unpacked_if(self, is_unpacked: bool) -> Self {
+        Self(self.0 | if is_unpacked { Self::UNPACKED.0 } else { 0 })
+    }
+
     #[inline]
     fn add(&mut self, depth: u32, index: usize) {
-        self.0 |= u64::from((index + 1) as u8).unbounded_shl(8 * depth);
+        self.0 |= u64::from((index + 1) as u8).unbounded_shl(8 * depth) & Self::PLACE;
     }
 
     /// Returns the hint for the slot before this one's in the same leaf.
     #[inline]
     pub(crate) fn previous(self) -> Self {
-        let Some(highest_bit) = self.0.checked_ilog2() else { return self };
-        Self(self.0 - (1 << (highest_bit / 8 * 8)))
+        let step = (self.0 & Self::PLACE).checked_ilog2().map_or(0, |highest_bit| 1 << (highest_bit / 8 * 8));
+        Self((self.0 - step) & !Self::OWN_RECORD.0)
     }
 
     /// Takes the next index, which is out of every range if there is none.
     #[inline]
     fn next(&mut self) -> usize {
         let lowest = self.0 as u8;
-        self.0 >>= 8;
+        self.0 = (self.0 & Self::PLACE) >> 8;
         usize::from(lowest).wrapping_sub(1)
     }
 
@@ -94,6 +115,30 @@ impl Hint {
             }
         }
     }
+}
+
+/// The slots around a path.
+pub(super) struct Neighbours<'t> {
+    /// The last slot at or before it, with its record unless it is a marker. `None` if the table has none.
+    pub(super) last: Option<(Path<'t>, Option<Value<'t>>)>,
+    /// Whether that is a record at the path itself.
+    pub(super) is_exact: bool,
+    /// A later path. `None` is the end of the table.
+    pub(super) next: Option<Path<'t>>,
+    /// Whether the store has no record between those two.
+    pub(super) is_complete: bool,
+    pub(super) hint: Hint,
+}
+
+/// The end of a descent.
+struct Descent<'t> {
+    leaf: &'t Node,
+    found: Result<usize, usize>,
+    hint: Hint,
+    /// Whether no leaf precedes this one.
+    is_first: bool,
+    /// The branch and the slot with the least path of the next leaf.
+    next_leaf: Option<(&'t Node, usize)>,
 }
 
 /// The default tree knows nothing.
@@ -123,7 +168,7 @@ impl Tree {
     /// Looks a path up, and protects it from the next eviction.
     #[inline]
     pub(super) fn get(&self, path: &[u8]) -> Lookup<'_> {
-        self.find(path).0
+        self.find(path, Hint::default()).0
     }
 
     /// Descends several trees towards the starts of paths, one level at a time. No step depends on the step before it, so the
@@ -153,18 +198,49 @@ impl Tree {
         node.shared_record(node.search(path).ok()?)
     }
 
-    /// As [`Tree::get`], with a hint for an edit.
-    #[inline]
-    pub(super) fn find(&self, path: &[u8]) -> (Lookup<'_>, Hint) {
+    /// Finds the leaf of a path, without a search if the hint is right.
+    #[inline(always)]
+    fn descend(&self, path: &[u8], given: Hint) -> Option<Descent<'_>> {
+        let mut node = self.root.as_deref()?;
+        let mut known =
+            (given.0 & Hint::PLACE != 0).then(|| given.follow(node, path)).flatten().map(|found| (given, found));
         let (mut hint, mut depth) = (Hint::default(), 0);
-        let Some(mut node) = self.root.as_deref() else { return (Lookup::Unknown, hint) };
+        let mut is_first = true;
+        let mut next_leaf = None;
         while !node.is_leaf() {
-            let child = node.child_of(path);
+            let child = known.as_mut().map_or_else(|| node.child_of(path), |(given, _)| given.next());
             hint.add(depth, child);
+            is_first &= child == 0;
+            next_leaf = (child < node.len()).then_some((node, child)).or(next_leaf);
             (node, depth) = (&node.children[child], depth + 1);
         }
-        let found = node.search(path);
+        let found = known.map_or_else(|| node.search(path), |(_, found)| found);
         hint.add(depth, found.unwrap_or_else(|gap| gap));
+        Some(Descent { leaf: node, found, hint, is_first, next_leaf })
+    }
+
+    /// Returns `None` if the slot before the path is in another leaf.
+    #[inline]
+    pub(super) fn neighbours(&self, path: &[u8], hint: Hint) -> Option<Neighbours<'_>> {
+        let Descent { leaf, found, hint, is_first, next_leaf } = self.descend(path, hint)?;
+        let gap = found.map_or_else(|gap| gap, |index| index + 1);
+        let slot = |index| {
+            leaf.mark_used(index);
+            (leaf.path(index), (leaf.flags(index) & (ABSENT | UNKNOWN) == 0).then(|| leaf.value(index)))
+        };
+        let last = gap.checked_sub(1).map(slot);
+        let next = (gap < leaf.len()).then_some((leaf, gap)).or(next_leaf).map(|(node, index)| node.path(index));
+        let is_exact = found.is_ok() && last?.1.is_some();
+        let is_complete = leaf.is_complete_before(gap);
+        (gap > 0 || is_first).then_some(Neighbours { last, is_exact, next, is_complete, hint })
+    }
+
+    /// As [`Tree::get`], with a hint for an edit.
+    #[inline]
+    pub(super) fn find(&self, path: &[u8], hint: Hint) -> (Lookup<'_>, Hint) {
+        let Some(Descent { leaf: node, found, hint, .. }) = self.descend(path, hint) else {
+            return (Lookup::Unknown, Hint::default());
+        };
         let lookup = match found {
             Ok(index) => {
                 node.mark_used(index);

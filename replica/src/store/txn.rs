@@ -1,17 +1,24 @@
 //! A transaction: reads through the table to the store, and edits that are kept or rolled back together.
 
+mod cells;
+mod open_block;
+mod scans;
+
 use std::cell::{Cell, RefCell};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
 use crate::error::{DAMAGED, StoreError};
-use crate::id::PartitionId;
+use crate::id::{Dot, PartitionId};
+use crate::store::block::{self, CellPath};
 use crate::store::table::{Logging, Mark};
-use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, Scratch, Value, span_end};
-use crate::store::{Store, Table, Visit, scan};
+use crate::store::tree::{Hint, Lookup, Scratch, Value, span_end};
+use crate::store::txn::open_block::OpenBlock;
+use crate::store::{Store, Table};
 use crate::wal::splice::Splices;
+
+pub(crate) use cells::IN_DAMAGED_BLOCK;
 
 /// The records of one or more cores. A transaction that edits must end with [`Txn::commit`] or [`Txn::abort`].
 pub(crate) struct Txn<'s> {
@@ -20,13 +27,22 @@ pub(crate) struct Txn<'s> {
     /// The tables of further cores, for a cross-partition call.
     other_tables: Vec<&'s RefCell<Table>>,
     /// The size of the records that it has put.
-    put_bytes: usize,
+    put_bytes: Cell<usize>,
+    open_block: RefCell<Option<Box<OpenBlock>>>,
     /// How many more records it may read or edit. Beyond that, reads fail.
     records_left: Cell<u64>,
-    /// Whether an operation has failed because it needed more than `records_left`.
-    is_over_budget: Cell<bool>,
+    /// The reason for which all further reads fail.
+    stop: Cell<Option<Stop>>,
     /// The number of records that [`Txn::scan_stored`] has found lost or changed in the store, and intact in the table.
     restored_records: Cell<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// An operation has needed more than `records_left`.
+    OverBudget,
+    /// An edit was not made, because the store failed to return its block.
+    LostEdit,
 }
 
 /// A state of each table, to roll back to.
@@ -39,9 +55,10 @@ impl<'s> Txn<'s> {
             store,
             table,
             other_tables: Vec::new(),
-            put_bytes: 0,
+            put_bytes: Cell::new(0),
+            open_block: RefCell::new(None),
             records_left: Cell::new(u64::MAX),
-            is_over_budget: Cell::new(false),
+            stop: Cell::new(None),
             restored_records: Cell::new(0),
         }
     }
@@ -71,6 +88,7 @@ impl<'s> Txn<'s> {
 
     /// Returns a snapshot of the records of a partition that are in memory.
     pub(crate) fn fork(&self, partition: PartitionId) -> Table {
+        self.store_open_block();
         let table = &mut *self.table_of_partition(partition).borrow_mut();
         table.store_held();
         table.fork(&[partition])
@@ -79,22 +97,25 @@ impl<'s> Txn<'s> {
     /// Limits the records that it may read or edit from now on, or lifts the limit.
     pub(crate) fn set_budget(&mut self, records: Option<u64>) {
         self.records_left.set(records.unwrap_or(u64::MAX));
-        self.is_over_budget.set(false);
+        self.stop.update(|stop| stop.filter(|stop| *stop != Stop::OverBudget));
     }
 
     pub(crate) fn is_over_budget(&self) -> bool {
-        self.is_over_budget.get()
+        self.stop.get() == Some(Stop::OverBudget)
     }
 
-    /// Fails at once if this many records are beyond the limit.
+    /// Fails at once if this many records are beyond the limit, or an edit has failed. A transaction must pass it before it commits.
     #[inline]
     pub(crate) fn check_budget(&self, records: u64) -> Result<(), StoreError> {
-        if self.is_over_budget.get() || records > self.records_left.get() { Err(self.exceed_budget()) } else { Ok(()) }
+        if self.stop.get().is_some() || records > self.records_left.get() { Err(self.exceed_budget()) } else { Ok(()) }
     }
 
     #[cold]
     fn exceed_budget(&self) -> StoreError {
-        self.is_over_budget.set(true);
+        if self.stop.get() == Some(Stop::LostEdit) {
+            return StoreError("the store cannot read the cells that the write changes".to_owned());
+        }
+        self.stop.set(Some(Stop::OverBudget));
         StoreError("the work is too long to be done in place".to_owned())
     }
 
@@ -108,7 +129,7 @@ impl<'s> Txn<'s> {
 
     /// The size of the records that it has put. One that it keeps rewriting counts about twice.
     pub(crate) fn put_bytes(&self) -> usize {
-        self.put_bytes
+        self.put_bytes.get()
     }
 
     pub(crate) fn get(&self, path: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -124,14 +145,47 @@ impl<'s> Txn<'s> {
     /// As [`Txn::read`], with a hint for [`Txn::edit_at`].
     #[inline]
     pub(crate) fn find<R>(&self, path: &[u8], read: impl FnOnce(Option<&[u8]>) -> R) -> Result<(R, Hint), StoreError> {
+        self.find_among(path, 0, read)
+    }
+
+    /// As [`Txn::find`], for a cell whose key has at least so many of its kind.
+    #[inline]
+    pub(crate) fn find_among<R>(
+        &self,
+        path: &[u8],
+        cells: u64,
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<(R, Hint), StoreError> {
         self.spend();
         self.check_budget(1)?;
+        let cell = CellPath::of(path);
+        if let Some(cell) = cell.filter(|cell| cell.may_be_packed(cells)) {
+            return self.find_cell(cell, read);
+        }
+        let (result, hint) = self.find_record(path, Hint::default(), read)?;
+        Ok((result, hint.unpacked_if(cell.is_some())))
+    }
+
+    /// Returns the hint for an edit of a cell that was not looked up, whose key has at least so many of its kind.
+    #[inline]
+    pub(crate) fn hint_among(path: &[u8], cells: u64) -> Hint {
+        Hint::default().unpacked_if(CellPath::of(path).is_some_and(|cell| !cell.may_be_packed(cells)))
+    }
+
+    /// Looks up a record as the table and the store have it, which may be a block.
+    #[inline]
+    fn find_record<R>(
+        &self,
+        path: &[u8],
+        hint: Hint,
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<(R, Hint), StoreError> {
         let table = self.table_of(path).borrow();
         let stored;
         let mut scratch = Scratch::new();
         let (lookup, hint) = match table.held.get(path) {
             Some((record, hint)) => (Lookup::Record(Value::whole(record)), hint),
-            None => table.records(path).tree.find(path),
+            None => table.records(path).tree.find(path, hint),
         };
         let record = match lookup {
             Lookup::Record(record) => Some(record.read(&mut scratch)),
@@ -150,7 +204,7 @@ impl<'s> Txn<'s> {
         if table.records(path).removals().iter().any(|removals| removals.hides(path)) {
             return Ok(None);
         }
-        let stored = self.store.get(path)?;
+        let stored = self.store.get(path)?.map(|it| if block::is_damaged(path, &it) { DAMAGED.to_vec() } else { it });
         let record = stored.as_deref();
         if matches!(path[0], b'K' | b'C') && record != Some(DAMAGED) && table.has_room(record.map_or(0, <[u8]>::len)) {
             table.change_tree(path, |tree| tree.cache(path, record));
@@ -168,18 +222,30 @@ impl<'s> Txn<'s> {
 
     fn edit(&mut self, place: (&[u8], Hint), value: Option<&[u8]>, logging: Logging) {
         self.spend();
+        // The collection may have been packed since the lookup. Its block is then open.
+        let is_record = place.1.is_of_own_record() && self.open_block.get_mut().is_none();
+        let Some(cell) = (!is_record).then(|| CellPath::of(place.0)).flatten() else {
+            return self.edit_record(place, value, logging);
+        };
+        if self.edit_cell(cell, value, place.1).is_err() {
+            self.stop.set(Some(Stop::LostEdit));
+        }
+    }
+
+    fn edit_record(&mut self, place: (&[u8], Hint), value: Option<&[u8]>, logging: Logging) {
         let table = &mut *self.table_of(place.0).borrow_mut();
         if place.0[0] == b'K' {
             table.store_held();
         }
-        self.put_bytes += table.edit(place, value, logging);
+        *self.put_bytes.get_mut() += table.edit(place, value, logging);
     }
 
     /// Puts the small record of a key that the transaction may well change again.
     #[inline]
     pub(crate) fn put_key_record(&mut self, path: &[u8], value: &[u8], hint: Hint) {
         self.spend();
-        self.put_bytes += self.table_of(path).borrow_mut().hold(path, value, hint);
+        let bytes = self.table_of(path).borrow_mut().hold(path, value, hint);
+        *self.put_bytes.get_mut() += bytes;
     }
 
     /// Returns the path and the value of a large record in one buffer, if the table has it.
@@ -191,7 +257,8 @@ impl<'s> Txn<'s> {
     /// Changes parts of a [shared](Txn::shared) record. It is copied unless that buffer has been dropped.
     pub(crate) fn splice(&mut self, path: &[u8], splices: &Splices) {
         self.spend();
-        self.put_bytes += self.table_of(path).borrow_mut().splice(path, splices);
+        let bytes = self.table_of(path).borrow_mut().splice(path, splices);
+        *self.put_bytes.get_mut() += bytes;
     }
 
     /// Puts a record, or with `None` removes it.
@@ -225,8 +292,14 @@ impl<'s> Txn<'s> {
 
     /// Logs the [event](crate::wal::write_dot) of a dot that has joined the clock.
     #[inline]
-    pub(crate) fn log_dot(&mut self, partition: PartitionId, event: &[u8]) {
-        self.table_of_partition(partition).borrow_mut().log_dot(partition, event);
+    pub(crate) fn log_dot(&mut self, partition: PartitionId, dot: Dot, event: &[u8]) {
+        self.table_of_partition(partition).borrow_mut().log_dot(partition, dot, event);
+    }
+
+    /// Logs a dot that has joined the clock, and whose place no replica needs.
+    #[inline]
+    pub(crate) fn log_bare_dot(&mut self, partition: PartitionId, dot: Dot) {
+        self.table_of_partition(partition).borrow_mut().log_bare_dot(partition, dot);
     }
 
     /// Logs a partition's new counts of keys.
@@ -242,75 +315,9 @@ impl<'s> Txn<'s> {
     /// Removes all records of a table, or all cells of a key. The store must accept that.
     pub(crate) fn remove_prefix(&mut self, prefix: &[u8]) {
         self.spend();
+        self.store_open_block();
+        *self.open_block.get_mut() = None;
         self.table_of(prefix).borrow_mut().remove_prefix(prefix);
-    }
-
-    /// Runs a scan within the limit.
-    fn counted(
-        &self,
-        visit: &mut Visit<'_>,
-        scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        scan(&mut |path, value| {
-            self.spend();
-            if self.check_budget(1).is_ok() { visit(path, value) } else { ControlFlow::Break(()) }
-        })?;
-        self.check_budget(0)
-    }
-
-    fn scanner<'p>(&'p self, prefix: &'p [u8], direction: Direction) -> scan::Scanner<'p> {
-        debug_assert!(prefix.len() >= SHARED_BYTES, "a scan is within one table of one partition");
-        if prefix[0] == b'K' {
-            self.table_of(prefix).borrow_mut().store_held();
-        }
-        scan::Scanner { store: self.store, table: self.table_of(prefix), prefix, direction }
-    }
-
-    /// As [`Store::scan`]. `visit` may read.
-    pub(crate) fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.counted(visit, |visit| self.scanner(prefix, Direction::Ascending).scan(Some(from), visit))
-    }
-
-    /// As [`Txn::scan`], for the records before `end`. It does not search beyond them.
-    pub(crate) fn scan_between(
-        &self,
-        prefix: &[u8],
-        paths: std::ops::Range<&[u8]>,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StoreError> {
-        let scanner = self.scanner(prefix, Direction::Ascending);
-        self.counted(visit, |visit| scanner.scan_between(paths.start, paths.end, visit))
-    }
-
-    /// As [`Store::scan_back`]. `visit` may read.
-    pub(crate) fn scan_back(
-        &self,
-        prefix: &[u8],
-        before: Option<&[u8]>,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StoreError> {
-        self.counted(visit, |visit| self.scanner(prefix, Direction::Descending).scan(before, visit))
-    }
-
-    /// As [`Txn::scan`], but reads the store also where the table is complete, and keeps nothing. A record that the store
-    /// has lost is written again from the table.
-    pub(crate) fn scan_stored(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.scan_stored_before(prefix, from, None, visit)
-    }
-
-    /// As [`Txn::scan_stored`]. It does not search beyond `end`, which has the prefix.
-    pub(crate) fn scan_stored_before(
-        &self,
-        prefix: &[u8],
-        from: &[u8],
-        end: Option<&[u8]>,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StoreError> {
-        self.counted(visit, |visit| {
-            let restored = self.scanner(prefix, Direction::Ascending).verify((from, end), visit)?;
-            self.restored_records.set(self.restored_records.get() + restored);
-            Ok(())
-        })
     }
 
     /// Returns and resets the number of records that [`Txn::scan_stored`] has restored.
@@ -319,10 +326,12 @@ impl<'s> Txn<'s> {
     }
 
     pub(crate) fn savepoint(&mut self) -> Savepoint {
+        self.store_open_block();
         Savepoint(self.tables().map(|table| table.borrow_mut().mark()).collect())
     }
 
     pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) {
+        *self.open_block.get_mut() = None;
         self.tables().zip(&savepoint.0).for_each(|(table, mark)| table.borrow_mut().roll_back(*mark));
     }
 
@@ -330,20 +339,24 @@ impl<'s> Txn<'s> {
     pub(crate) fn abort(&mut self) {
         let start = Savepoint(self.tables().map(|table| table.borrow().start()).collect());
         self.roll_back(&start);
+        self.stop.update(|stop| stop.filter(|stop| *stop != Stop::LostEdit));
     }
 
     /// Returns whether it has edited the first table.
     pub(crate) fn is_edited(&self) -> bool {
+        self.store_open_block();
         self.table.borrow().is_edited()
     }
 
     /// Keeps all edits. Returns whether anything was logged.
     #[inline]
     pub(crate) fn commit(&mut self) -> bool {
+        self.store_open_block();
+        *self.open_block.get_mut() = None;
         let has_logged = self.table.borrow_mut().commit();
         self.other_tables.iter().fold(has_logged, |has_logged, table| table.borrow_mut().commit() | has_logged)
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

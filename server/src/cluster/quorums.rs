@@ -72,6 +72,11 @@ impl ClusterState {
         self.membership.can_propose.load(Ordering::Relaxed)
     }
 
+    /// Returns whether no member runs release 0.6.0.
+    pub(crate) fn are_all_members_current(&self) -> bool {
+        self.buckets.history_rules.is_on()
+    }
+
     /// Turns on what needs every member to run this release, once they do.
     pub(crate) fn note_releases_of_members(&self) {
         self.close_to_peers_without_proofs();

@@ -185,6 +185,11 @@ impl Disk {
         self.records.limit_cache(bytes);
     }
 
+    /// See [`Logged::expect_blocks`].
+    pub(crate) fn expect_blocks(&self) {
+        self.log.iter().for_each(|log| log.expect_blocks());
+    }
+
     /// See [`Engine::table_bytes`].
     pub(crate) fn table_bytes(&self) -> Option<u64> {
         self.records.table_bytes()

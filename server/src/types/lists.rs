@@ -218,11 +218,12 @@ fn push<'e>(
     let mut dot = keys.next_dot();
     let mut cells = SmallVec::<[(Vec<u8>, &[u8]); 1]>::new();
     for element in elements_in {
-        let last = cells.last().map(|(name, _)| name).or(outermost.as_ref()).map(Vec::as_slice);
-        let position = match end {
-            End::Left => Position::pushed_first(last, keys.now(), &dot),
-            End::Right => Position::pushed_last(last, keys.now(), &dot),
-        };
+        let previous = cells.last().map(|(name, _)| &name[..]);
+        let next = previous.and_then(|previous| Position::pushed_next(previous, matches!(end, End::Right)));
+        let position = next.unwrap_or_else(|| match end {
+            End::Left => Position::pushed_first(previous.or(outermost.as_deref()), keys.now(), &dot),
+            End::Right => Position::pushed_last(previous.or(outermost.as_deref()), keys.now(), &dot),
+        });
         cells.push((position.into_name(), element));
         // Each element uses up a dot, so no later position has the same.
         dot.counter += 1;

@@ -688,6 +688,9 @@ fn is_reset(change: &Change) -> bool {
 }
 
 pub fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Host>) -> Core {
+    // Each node has another size of blocks. With the tiny ones, keys change their form all the time.
+    let block_bytes = [60, 2_048, 120][(actor.node.0.as_u128() % 3) as usize].min(settings.block_bytes);
+    let settings = Settings { block_bytes, shortens_deltas: true, ..settings };
     let mut core = disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)));
     internals::keep_history(&mut core, node);
     core

@@ -284,6 +284,8 @@ fn random_commands_match_redis() {
         let protocol = 2 + (seed % 2) as u8;
         let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         let mut said = Vec::new();
+        // With tiny blocks, keys change their form all the time.
+        assert_eq!(ours.run(&format!("CONFIG SET block-bytes {}", [2_048, 60, 100][seed as usize % 3])), "OK");
         for (line, without_order) in random::commands(seed) {
             let words = words(&line);
             let compared = if without_order { Compared::WithoutOrder } else { Compared::All };

@@ -167,7 +167,7 @@ fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
             assert_eq!(client.run("DOT.BUCKET SET counter TIMEOUT 777"), "OK");
             for n in 0..120 {
                 assert_eq!(client.run(&format!("SET key{n} value-{n}-")), "OK");
-                client.run(&format!("SADD {{t}}set member-{n}-"));
+                client.run(&format!("SADD {{t}}set {n}-member"));
                 client.run(&format!("RPUSH {{t}}list element-{n}-"));
                 client.run("INCR counter");
             }
@@ -175,7 +175,7 @@ fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
             node.kill();
             let words = [
                 vec!["value-50-"],
-                vec!["member-60-", "element-61-"],
+                vec!["60-member", "element-61-"],
                 vec!["value-119-", "counter"],
                 vec!["N/identity"],
                 vec!["value-1-", "value-2-", "value-3-", "element-119-"],

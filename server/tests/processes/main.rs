@@ -13,6 +13,7 @@ mod backup_and_import;
 mod bad_input;
 mod batches;
 mod bench_tool;
+mod blocks;
 mod buckets;
 mod bulk_commands;
 mod busy_node;

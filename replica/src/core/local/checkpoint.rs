@@ -6,9 +6,9 @@
 
 use std::ops::ControlFlow;
 
-use crate::core::Action;
 use crate::core::local::Local;
 use crate::core::local::turn_state::TurnState;
+use crate::core::{Action, Settings};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::partition::Partition;
@@ -91,6 +91,11 @@ impl Local {
             self.table.get_mut().assume_empty_store();
         }
         Ok(())
+    }
+
+    pub(in crate::core) fn set_settings(&mut self, settings: Settings) {
+        self.settings = settings;
+        self.table.get_mut().set_block_bytes(settings.block_bytes);
     }
 
     /// See [`Core::set_table_limit`](crate::Core::set_table_limit).
@@ -177,7 +182,7 @@ impl Local {
             }
         }
         // Without a log, the job's store has the turn's batch.
-        if self.output.uses_wal { table.fork(ids) } else { Table::new(ids.iter().copied()) }
+        if self.output.uses_wal { table.fork(ids) } else { table.empty_like(ids) }
     }
 
     /// Returns the edits of the turn, for a core without a log.

@@ -298,7 +298,7 @@ impl Local {
         let table = self.fork_table(&[partition]);
         let Some(copy) = self.reserve(partition) else { return };
         let work: Work = Box::new(move |partition, txn| {
-            let outcome = work(&input, partition, txn);
+            let outcome = work(&input, partition, txn).and_then(|result| Ok(txn.check_budget(0).map(|()| result)?));
             let is_ok = outcome.is_ok();
             (Box::new(move |core, turn, is_committed| then(core, turn, input, is_committed.then_some(outcome))), is_ok)
         });

@@ -120,7 +120,7 @@ impl Core {
         if settings.stand_in_bytes > self.local.settings.stand_in_bytes {
             self.ownership.note_more_hint_room();
         }
-        self.local.settings = settings;
+        self.local.set_settings(settings);
     }
 
     /// Sets the prefixes of the keys that have a change feed, which [`Keys::read_feed`](crate::Keys::read_feed) reads.

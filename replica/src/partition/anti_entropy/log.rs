@@ -122,7 +122,7 @@ impl Partition {
     /// Logs the place that an event touched.
     #[inline]
     pub(in crate::partition) fn log(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: PlaceRef<'_>) {
-        txn.log_dot(self.id, self.log.buffered.push(dot, place));
+        txn.log_dot(self.id, *dot, self.log.buffered.push(dot, place));
     }
 
     pub(crate) fn has_buffered_log(&self) -> bool {

@@ -103,6 +103,8 @@ impl Partition {
         let is_long = procedures.page_is_long();
         let before = Dot { actor: self.me, counter: self.minted() };
         let mut delta = Box::<DeltaPacker>::default();
+        // Release 0.6.0 knows no proposals either.
+        delta.takes_next_cells = true;
         let mut named = Results::default();
         let mut results = Vec::new();
         let mut reply_bytes = 0;
@@ -119,8 +121,7 @@ impl Partition {
                 Err(failure) if results.is_empty() => return Err(failure),
                 // It comes first in the next trial, so that its failure follows from decided calls only.
                 Err(_) => {
-                    delta.changes.truncate(end);
-                    delta.dots = dots;
+                    delta.truncate(end, dots);
                     break;
                 }
             };

@@ -14,7 +14,7 @@ use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::records::open::{OpenCell, OpenKey, count_if_large, size_of};
 use crate::record::{self, KeyRecord};
-use crate::store::Txn;
+use crate::store::{IN_DAMAGED_BLOCK, Txn};
 use crate::vector_clock::Context;
 
 /// Totals computed by reading every cell of a key.
@@ -46,6 +46,7 @@ impl Partition {
         }
         let path = record::cell(self.id, &open.key, &id);
         match txn.get(&path)? {
+            Some(record) if record == IN_DAMAGED_BLOCK => Ok(OpenCell { is_damaged: true, ..OpenCell::absent(id) }),
             Some(record) if key::unpack_cell(&record, &self.actors).is_err() => {
                 let old_bytes = size_of(&path, &record);
                 Ok(OpenCell { is_stored: true, old_bytes, is_damaged: true, ..OpenCell::absent(id) })

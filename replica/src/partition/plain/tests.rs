@@ -10,6 +10,7 @@ use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Read, Write};
 use crate::pack::bundle::{BundlePacker, Recipient};
+use crate::pack::delta::DeltaPacker;
 use crate::partition::{Applied, Keys, Limits, Partition, PendingWrite, Start, WriteEnv};
 use crate::store::{MemoryStore, Table, Txn};
 use crate::vector_clock::Context;
@@ -17,6 +18,7 @@ use crate::wal::Changes;
 use crate::{Replay, record};
 
 const START_MS: u64 = 1_790_000_000_000;
+const BLOCK_BYTES: [usize; 3] = [0, 80, 2_048];
 const CLIENTS: WriteEnv = WriteEnv { intent: Intent::Write, ..WriteEnv::TIMELESS };
 const KEYS: [&[u8]; 2] = [b"a", b"b"];
 const NAMES: [&[u8]; 4] = [b"", b"x", b"y", b"z"];
@@ -138,6 +140,11 @@ impl Replica {
         self
     }
 
+    fn with_blocks_of(mut self, bytes: usize) -> Self {
+        self.table.get_mut().set_block_bytes(bytes);
+        self
+    }
+
     fn transact<R>(&mut self, work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> R) -> R {
         let store = MemoryStore::new();
         let mut txn = Txn::new(&store, &self.table);
@@ -154,19 +161,26 @@ impl Replica {
     }
 
     fn state(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
-        let mut records = Vec::new();
-        self.transact(|partition, txn| {
-            for prefix in [record::keys, record::all_cells, record::expiry_index].map(|table| table(partition.id)) {
+        let id = self.partition.id;
+        let records_in = |txn: &Txn<'_>| {
+            let mut records = Vec::new();
+            for prefix in [record::keys, record::all_cells, record::expiry_index].map(|table| table(id)) {
                 let mut add = |path: &[u8], record: &[u8]| {
                     records.push((path.to_vec(), record.to_vec()));
                     ControlFlow::Continue(())
                 };
                 txn.scan(&prefix, &prefix, &mut add).unwrap();
             }
-        });
+            records
+        };
+        let records = self.transact(|_, txn| records_in(txn));
+        assert_eq!(records_in(&Txn::new(&self.replayed, &RefCell::new(Table::new([id])))), records);
+        // The form of the cells is each replica's own.
+        let mut replayed = self.replayed.clone();
+        replayed.change(crate::wal::Change::remove_prefix(b"C"));
         let Partition { checksums, meta, .. } = &self.partition;
         let checks = format!("{:?}", (checksums.summary(), self.partition.tree(), self.partition.size()));
-        (records, record::Meta::clone(meta), self.replayed.clone(), checks)
+        (records, record::Meta::clone(meta), replayed, checks)
     }
 }
 
@@ -177,7 +191,8 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
     for seed in seeds::range(400) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let (is_alone, usual) = (seed % 2 == 0, KINDS[rng.usize(..8).saturating_sub(2)]);
-        let [mut plain, mut general] = [(); 2].map(|()| Replica::new(is_alone).with_history(seed % 3 == 0));
+        let [mut plain, mut general] = [(); 2]
+            .map(|()| Replica::new(is_alone).with_history(seed % 3 == 0).with_blocks_of(BLOCK_BYTES[rng.usize(..3)]));
         let (mut now_ms, mut remote_events) = (START_MS, 0);
         for step in 1..40 {
             now_ms += rng.u64(..8);
@@ -234,7 +249,8 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
         let usual = KINDS[rng.usize(..8).saturating_sub(2)];
         let mut authors =
             [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false).with_history(seed % 2 == 0)));
-        let [mut packed_copy, mut listed_copy] = [(); 2].map(|()| Replica::of(actor(4), false));
+        let [mut packed_copy, mut listed_copy] =
+            [(); 2].map(|()| Replica::of(actor(4), false).with_blocks_of(BLOCK_BYTES[rng.usize(..3)]));
         let mut unseen: [Vec<Vec<Change>>; 2] = Default::default();
         let mut now_ms = START_MS;
         for step in 1..40 {
@@ -256,7 +272,11 @@ fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_re
             let env = WriteEnv { timestamp: Hlc(now_ms << 16 | step), wall_ms: now_ms, ..CLIENTS };
             let [packed, listed] = [(packing, true), (listing, false)].map(|(replica, packs)| {
                 let mut pending = PendingWrite::new(env);
-                packs.then(|| pending.set_delta(Box::default()));
+                if packs {
+                    let mut delta = Box::<DeltaPacker>::default();
+                    delta.takes_next_cells = seed % 5 > 0;
+                    pending.set_delta(delta);
+                }
                 let work =
                     |keys: &mut Keys<'_, '_>| Ok(Vec::from_iter(ops.iter().map(|(key, op)| execute(keys, key, op))));
                 replica.transact(|partition, txn| match &ops[..] {

@@ -247,6 +247,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
     #[inline]
     fn store_cell(&mut self, kind: CellKind, name: &[u8], old: &OldCell, new: Option<&Single<'_>>) -> Stored {
         let PlainKey { buffer, head, .. } = self.open;
+        let cells_before = head.cell_count.saturating_sub(head.has_ttl.into());
         head.digest ^= dot_digest((kind, name), [old.dot.as_ref(), new.map(|single| &single.dot)]);
         head.cell_count = (head.cell_count + u64::from(new.is_some())).saturating_sub(old.dot.is_some().into());
         let path_len = buffer.len();
@@ -255,6 +256,10 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         let (path, record) = buffer.split_at(path_len);
         let stored = if new.is_some() { Some(record) } else { None };
+        // The cells of an earlier release have other actors. So they are packed, and one that is rewritten often is tried once.
+        if new.is_some_and(|new| old.dot.is_none_or(|old| old.actor != new.dot.actor)) {
+            self.txn.pack(path, record, old.record.hint, cells_before);
+        }
         self.txn.edit_at(path, stored, old.record.hint);
         let bytes = if new.is_some() { size_of(path, record) } else { 0 };
         self.grown_bytes += bytes - old.record.bytes;

@@ -14,7 +14,7 @@ use crate::partition::records::cursor::{CellCursor, Listed, RecordCursor};
 use crate::partition::records::large_value::LargeValue;
 use crate::partition::records::open::{Digest, Growth, OpenCell, OpenKey, count_if_large, size_of};
 use crate::record::{self, CellState};
-use crate::store::Txn;
+use crate::store::{Hint, Txn};
 use crate::vector_clock::Context;
 use crate::wal::splice::MIN_SPLICED_BYTES;
 
@@ -323,11 +323,24 @@ impl Partition {
                 let record = key::pack_cell(&cell.state, &mut self.actors);
                 open.size_delta_bytes += size_of(&path, &record);
                 open.large_cells_delta += count_if_large(size_of(&path, &record));
+                if !cell.is_stored {
+                    let others = open.record.cell_count.saturating_sub(1 + u64::from(open.record.has_ttl));
+                    txn.pack(&path, &record, Hint::default(), others);
+                }
                 txn.put(&path, &record);
             }
             (false, true) => txn.remove(&path),
             (false, false) => {}
         }
+    }
+
+    /// Gives each member and field of a key a record of its own. Returns whether any was in a block.
+    pub(in crate::partition) fn unpack(&self, txn: &mut Txn<'_>, key: &[u8]) -> Result<bool, StoreError> {
+        let mut had_block = false;
+        for kind in CellKind::COLLECTIONS {
+            had_block |= txn.unpack(&record::cell(self.id, key, &CellId { kind, name: Vec::new() }))?;
+        }
+        Ok(had_block)
     }
 
     /// The ids of all stored cells of a key, the value's first if it has anything.

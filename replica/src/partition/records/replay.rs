@@ -4,6 +4,9 @@
 //! set, and counts are absolute. A splice applies to the record that the log has before it. A record is logged whole when it first changes after a
 //! checkpoint has taken it, so if the log begins later than that, the store has the splice.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -12,9 +15,9 @@ use crate::id::{Actor, PartitionId};
 use crate::model::namespace::KeysByNamespace;
 use crate::pack::{ActorTable, key};
 use crate::record::{self, DotTable, Meta, partition_of_record};
-use crate::store::{Store, Visit};
+use crate::store::{Store, Visit, is_block, prefix_end};
 use crate::vector_clock::{Context, MAX_RUN_EVENTS};
-use crate::wal::splice::{MIN_SPLICED_BYTES, Splices};
+use crate::wal::splice::{MIN_SPLICED_BLOCK_BYTES, MIN_SPLICED_BYTES, Splices, Unchanged};
 use crate::wal::{self, Change, Event};
 
 /// The events of a partition since the log last had its whole record.
@@ -30,6 +33,7 @@ pub struct Replay {
     partitions: BTreeMap<PartitionId, Unstored>,
     /// The records that splices may follow, each with whether one has.
     large_records: BTreeMap<Vec<u8>, (Vec<u8>, bool)>,
+    dropped_splices: u64,
 }
 
 impl Replay {
@@ -41,11 +45,14 @@ impl Replay {
             match event {
                 Event::Dot(dot, place) if (1..=MAX_RUN_EVENTS).contains(&dot.counter) => {
                     unstored.dots.insert(dot);
-                    if !place.is_empty() {
-                        store(Change::edit(&DotTable::Log.record(id, &dot), Some(place)));
+                    if place.iter().any(|part| !part.is_empty()) {
+                        store(Change::edit(&DotTable::Log.record(id, &dot), Some(&place.concat())));
                     }
                 }
-                Event::Dot(..) => {}
+                Event::Run(first, last) if first.counter > 0 && last.counter <= MAX_RUN_EVENTS => {
+                    unstored.dots.insert_stretch(&first, &last);
+                }
+                Event::Dot(..) | Event::Run(..) => {}
                 Event::Counts(counts) => {
                     let mut counts = counts.iter().map(|keys| u64::from_le_bytes(*keys));
                     unstored.counts = counts.next().map(|all| (all, KeysByNamespace(counts.collect())));
@@ -56,7 +63,7 @@ impl Replay {
             self.partitions.remove(&id);
         }
         if change.is_splice {
-            self.splice(&change);
+            self.dropped_splices += u64::from(self.splice(&change).is_none());
             return;
         }
         self.keep_if_large(&change);
@@ -65,11 +72,24 @@ impl Replay {
         }
     }
 
+    /// Returns the number of splices so far for which it had not the right record. The store has those, unless the log is damaged.
+    #[must_use]
+    pub fn dropped_splices(&self) -> u64 {
+        self.dropped_splices
+    }
+
     fn keep_if_large(&mut self, change: &Change<'_>) {
+        let is_large = |record: &[u8]| match change.key[0] {
+            b'K' => record.len() >= MIN_SPLICED_BYTES,
+            _ => is_block(record) && record.len() >= MIN_SPLICED_BLOCK_BYTES,
+        };
         match change.value {
-            _ if change.key[0] != b'K' => {}
-            _ if change.is_prefix => self.large_records.retain(|path, _| !path.starts_with(change.key)),
-            Some(record) if record.len() >= MIN_SPLICED_BYTES => {
+            _ if !matches!(change.key[0], b'K' | b'C') => {}
+            _ if change.is_prefix => {
+                let end = prefix_end(change.key).expect("the prefix starts with a letter");
+                self.large_records.extract_if(change.key.to_vec()..end, |_, _| true).for_each(drop);
+            }
+            Some(record) if is_large(record) => {
                 drop(self.large_records.insert(change.key.to_vec(), (record.to_vec(), false)))
             }
             _ => drop(self.large_records.remove(change.key)),
@@ -77,6 +97,10 @@ impl Replay {
     }
 
     fn splice(&mut self, change: &Change<'_>) -> Option<()> {
+        if change.key[0] == b'C' {
+            let (block, is_spliced) = self.large_records.get_mut(change.key)?;
+            return Unchanged::apply(change.value?, block).map(|()| *is_spliced = true);
+        }
         let splices: Splices = postcard::from_bytes(change.value?).ok()?;
         let (record, is_spliced) =
             self.large_records.get_mut(change.key).filter(|(record, _)| record.starts_with(&splices.old_head))?;

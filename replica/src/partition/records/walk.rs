@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::partition::indexes::ranks::{IndexBuilder, RankIndex};
 use crate::record;
 use crate::record::CellState;
-use crate::store::Txn;
+use crate::store::{Contents, Txn};
 
 /// The start and direction of a walk over the cells of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,22 @@ pub enum Start<'n> {
     After(&'n [u8]),
     /// Backwards from this name, exclusive.
     Before(&'n [u8]),
+}
+
+impl Start<'_> {
+    fn is_backwards(self) -> bool {
+        matches!(self, Self::Last | Self::Before(_))
+    }
+
+    /// Returns the path from which a walk goes forwards, or before which it goes backwards.
+    #[inline]
+    fn path(self, prefix: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            Self::First | Self::Last => None,
+            Self::From(name) | Self::Before(name) => Some([prefix, name].concat()),
+            Self::After(name) => Some([prefix, name, &[0]].concat()),
+        }
+    }
 }
 
 /// A visitor that receives the name and state of each cell.
@@ -92,17 +108,35 @@ impl Partition {
         start: Start<'_>,
         visit: &mut VisitValues<'_>,
     ) -> Result<(), StoreError> {
-        walk_records(txn, prefix, start, |name, record| {
-            let visited = plain::read_cell(record, &self.actors, |single| match single.payload {
-                Payload::Value(value) => Some(visit(name, &[Cow::Borrowed(value)])),
-                Payload::Member => Some(visit(name, &[])),
-                _ => None,
-            });
-            visited.flatten().map_or_else(
-                || self.visit_present(name, record, &mut |name, cell| visit_siblings(name, cell, visit)),
-                Ok,
-            )
-        })
+        let mut damaged = None;
+        txn.scan_contents(prefix, start.path(prefix).as_deref(), start.is_backwards(), |name, contents| {
+            let record = match contents {
+                Contents::Member => return visit(name, &[]),
+                Contents::Value(value) => return visit(name, &[Cow::Borrowed(value)]),
+                Contents::Record(record) => record,
+            };
+            self.visit_record(name, record, visit).unwrap_or_else(|error| {
+                damaged = Some(error);
+                ControlFlow::Break(())
+            })
+        })?;
+        damaged.map_or(Ok(()), Err)
+    }
+
+    fn visit_record(
+        &self,
+        name: &[u8],
+        record: &[u8],
+        visit: &mut VisitValues<'_>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        let visited = plain::read_cell(record, &self.actors, |single| match single.payload {
+            Payload::Value(value) => Some(visit(name, &[Cow::Borrowed(value)])),
+            Payload::Member => Some(visit(name, &[])),
+            _ => None,
+        });
+        visited
+            .flatten()
+            .map_or_else(|| self.visit_present(name, record, &mut |name, cell| visit_siblings(name, cell, visit)), Ok)
     }
 
     fn visit_present(
@@ -131,12 +165,11 @@ pub(in crate::partition) fn walk_records(
             ControlFlow::Break(())
         })
     };
-    match start {
-        Start::First => txn.scan(prefix, prefix, &mut each)?,
-        Start::From(name) => txn.scan(prefix, &[prefix, name].concat(), &mut each)?,
-        Start::After(name) => txn.scan(prefix, &[prefix, name, &[0]].concat(), &mut each)?,
-        Start::Last => txn.scan_back(prefix, None, &mut each)?,
-        Start::Before(name) => txn.scan_back(prefix, Some(&[prefix, name].concat()), &mut each)?,
+    let path = start.path(prefix);
+    if start.is_backwards() {
+        txn.scan_back(prefix, path.as_deref(), &mut each)?;
+    } else {
+        txn.scan(prefix, path.as_deref().unwrap_or(prefix), &mut each)?;
     }
     damaged.map_or(Ok(()), Err)
 }

@@ -95,16 +95,18 @@ impl Partition {
         let Some(cells) = cells.filter(|cells| cells.all.len() as u64 == count) else { return Ok(()) };
         let Ok(ttls) = self.load_cell(txn, open, CellId::deadline()) else { return Ok(()) };
         // From the end, so that a leaf reuses the room at once.
-        let last = cells.all.last().expect("the key has cells");
-        let ((), mut hint) = txn.find(&cells.paths[last.path.clone()], |_| ())?;
-        for cell in cells.all.iter().rev() {
-            let path = &cells.paths[cell.path.clone()];
-            if is_own {
-                let removed = Identity { id: cell.fingerprint, ..Identity::default() };
-                self.record_removed(&open.key, cell.kind, &path[prefix.len() + 1..], &cell.dot, removed);
+        for of_kind in cells.all.chunk_by(|one, next| one.kind == next.kind).rev() {
+            let last = of_kind.last().expect("a chunk has cells");
+            let ((), mut hint) = txn.find(&cells.paths[last.path.clone()], |_| ())?;
+            for cell in of_kind.iter().rev() {
+                let path = &cells.paths[cell.path.clone()];
+                if is_own {
+                    let removed = Identity { id: cell.fingerprint, ..Identity::default() };
+                    self.record_removed(&open.key, cell.kind, &path[prefix.len() + 1..], &cell.dot, removed);
+                }
+                txn.edit_at(path, None, hint);
+                hint = hint.previous();
             }
-            txn.edit_at(path, None, hint);
-            hint = hint.previous();
         }
         open.size_delta_bytes -= cells.stored_bytes;
         open.large_cells_delta -= cells.large_cells;

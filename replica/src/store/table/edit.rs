@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::id::PartitionId;
+use crate::id::{Dot, PartitionId};
 use crate::record;
 use crate::store::table::{Removals, Table, locate, partition_number};
 use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Hint, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
 use crate::store::tree::{Scratch, UNLOGGED, Value};
-use crate::wal::splice::{Splice, Splices};
-use crate::wal::{self, Change};
+use crate::wal::splice::{Splice, Splices, Unchanged};
+use crate::wal::{Change, Events};
 
 /// Once a transaction has logged this much, a record that it rewrites is logged only at its end.
 const DEFER_FROM_BYTES: usize = 64 * 1024;
@@ -19,6 +19,8 @@ const KEPT_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum Logging {
     Logged,
+    /// It is a block, of which only the changed part may be logged.
+    Block(Unchanged),
     /// It is logged, and the store does not have the record.
     Created,
     /// A replay derives the record, which the store does not have. It may also bring a removed one back.
@@ -115,17 +117,26 @@ impl Table {
         let is_deferred = !self.deferred_paths.is_empty() && self.deferred_paths.contains(path);
         let (dirty_bytes, records) = locate(&mut self.partitions, path);
         let bytes_before = records.tree.bytes();
+        let mut splice = None;
         let (old_flags, old_len) = records.tree.edit_at(path, hint, |leaf, found| {
             let old_flags = flags_at(leaf, found);
             let mut scratch = Scratch::new();
             let old_value = found.map_or(Value::default(), |index| leaf.value(index)).read(&mut scratch);
             let old_len = path.len() + old_value.len();
+            // The log has a block whole since it was last clean.
+            if let (Logging::Block(unchanged), Some(block)) = (logging, value)
+                && self.logs_splices
+                && old_flags & (DIRTY | UNLOGGED) == DIRTY
+            {
+                splice = unchanged.splice(old_value, block);
+            }
             if !is_deferred || value.is_none() {
                 let shared = found.ok().and_then(|index| leaf.shared_record(index));
                 let replaced = shared.map_or((Replaced::Copied, old_value), |it| (Replaced::Shared(it), &[]));
                 self.undo.push(path, replaced, old_flags);
             }
-            let is_new = old_flags & (ABSENT | CREATED) != 0 || (old_flags == UNKNOWN && logging != Logging::Logged);
+            let is_new = old_flags & (ABSENT | CREATED) != 0
+                || (old_flags == UNKNOWN && matches!(logging, Logging::Created | Logging::Derived));
             match value {
                 Some(value) => put(leaf, found, path, value, if is_new { DIRTY | CREATED } else { DIRTY }),
                 None => remove(leaf, found, path),
@@ -151,6 +162,8 @@ impl Table {
         if logging != Logging::Derived {
             if old_len > 0 && value.is_some() && self.wal.len() - self.committed_wal_bytes > DEFER_FROM_BYTES {
                 self.deferred_paths.insert(path.to_vec());
+            } else if let Some(splice) = &splice {
+                self.log_change(Change { is_splice: true, ..Change::edit(path, Some(splice)) });
             } else {
                 self.log(path, value);
             }
@@ -237,16 +250,16 @@ impl Table {
     #[inline]
     fn log_change(&mut self, change: Change<'_>) {
         self.events_of(partition_number(change.key));
-        Change { events: &self.events.0, ..change }.write(&mut self.wal);
-        self.events.0.clear();
+        Change { events: self.events.bytes(), ..change }.write(&mut self.wal);
+        self.events.clear();
     }
 
     /// Returns the buffer for the events of a partition, after logging those of any other.
     #[inline]
-    fn events_of(&mut self, partition: u16) -> &mut (Vec<u8>, u16) {
-        if self.events.1 != partition {
+    fn events_of(&mut self, partition: u16) -> &mut Events {
+        if self.events.partition != partition {
             self.log_events();
-            self.events.1 = partition;
+            self.events.partition = partition;
         }
         &mut self.events
     }
@@ -254,21 +267,34 @@ impl Table {
     /// Logs the events that no record has taken along, with the removal of a record that cannot exist.
     #[inline]
     fn log_events(&mut self) {
-        if let Some(partition) = PartitionId::new(self.events.1).filter(|_| !self.events.0.is_empty()) {
+        if let Some(partition) = PartitionId::new(self.events.partition).filter(|_| !self.events.bytes().is_empty()) {
             let nothing = record::keys(partition);
-            Change { events: &self.events.0, ..Change::edit(&nothing, None) }.write(&mut self.wal);
-            self.events.0.clear();
+            Change { events: self.events.bytes(), ..Change::edit(&nothing, None) }.write(&mut self.wal);
+            self.events.clear();
         }
     }
 
+    /// A release that reads blocks also reads the events that refer to the one before.
     #[inline]
-    pub(in crate::store) fn log_dot(&mut self, partition: PartitionId, event: &[u8]) {
-        self.events_of(partition.number()).0.extend_from_slice(event);
+    fn may_join_events(&self) -> bool {
+        self.block_bytes > 0
+    }
+
+    #[inline]
+    pub(in crate::store) fn log_dot(&mut self, partition: PartitionId, dot: Dot, event: &[u8]) {
+        let may_join = self.may_join_events();
+        self.events_of(partition.number()).add_dot(dot, event, may_join);
+    }
+
+    #[inline]
+    pub(in crate::store) fn log_bare_dot(&mut self, partition: PartitionId, dot: Dot) {
+        let may_join = self.may_join_events();
+        self.events_of(partition.number()).add_bare_dot(dot, may_join);
     }
 
     #[inline]
     pub(in crate::store) fn log_counts(&mut self, partition: PartitionId, live_keys: u64, by_namespace: &[u64]) {
-        wal::write_counts(&mut self.events_of(partition.number()).0, live_keys, by_namespace);
+        self.events_of(partition.number()).add_counts(live_keys, by_namespace);
     }
 
     /// Logs the deferred records and the events.
@@ -305,7 +331,7 @@ impl Table {
         self.log_pending();
         if self.undo.bytes.len() > KEPT_BYTES {
             self.undo = Undo::default();
-            self.events.0 = Vec::new();
+            self.events = Events::default();
         }
         self.undo.steps.clear();
         self.undo.bytes.clear();
@@ -314,7 +340,7 @@ impl Table {
 
     pub(in crate::store) fn roll_back(&mut self, Mark(steps, wal_bytes): Mark) {
         self.wal.truncate(wal_bytes);
-        self.events.0.clear();
+        self.events.clear();
         self.deferred_paths.clear();
         self.held.path.clear();
         let Undo { steps: mut kept, mut bytes } = std::mem::take(&mut self.undo);

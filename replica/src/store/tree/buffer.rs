@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::record::common_len;
 use crate::store::tree::value::{Scratch, Value, copy_short};
 
 pub(super) const HEADER_BYTES: usize = 5;
@@ -46,20 +47,6 @@ pub(in crate::store) struct Path<'b> {
     suffix: &'b [u8],
 }
 
-/// Returns the length of the common prefix.
-#[inline]
-pub(super) fn common_len(one: &[u8], other: &[u8]) -> usize {
-    let mut len = 0;
-    for (own, theirs) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
-        let difference = u64::from_le_bytes(*own) ^ u64::from_le_bytes(*theirs);
-        if difference != 0 {
-            return len + difference.trailing_zeros() as usize / 8;
-        }
-        len += 8;
-    }
-    len + one[len..].iter().zip(&other[len..]).take_while(|(own, theirs)| own == theirs).count()
-}
-
 impl<'b> Path<'b> {
     #[inline]
     pub(super) fn whole(path: &'b [u8]) -> Self {
@@ -67,8 +54,13 @@ impl<'b> Path<'b> {
     }
 
     #[inline]
-    pub(super) fn len(self) -> usize {
+    pub(in crate::store) fn len(self) -> usize {
         self.stem.len() + self.suffix.len()
+    }
+
+    #[inline]
+    pub(in crate::store) fn starts_with(self, prefix: &[u8]) -> bool {
+        self.len() >= prefix.len() && self.prefix(prefix.len()).compare(prefix).is_eq()
     }
 
     #[inline]

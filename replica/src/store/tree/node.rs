@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::record::common_len;
 use crate::store::tree::buffer::{
-    Buffer, Comparer, Diffing, HEADER_BYTES, MAX_INLINE_BYTES, Packer, Path, PathBuf, Stem, common_len, size_class,
+    Buffer, Comparer, Diffing, HEADER_BYTES, MAX_INLINE_BYTES, Packer, Path, PathBuf, Stem, size_class,
 };
 use crate::store::tree::value::Value;
 use crate::wal::splice::Splice;
@@ -421,6 +422,12 @@ impl Node {
         self.set_flags(index, flags);
         let Slot { at, flags, .. } = self.slots[index];
         if flags & LARGE == 0 && self.buffer.overwrite(at.into(), value) {
+            return;
+        }
+        if flags & LARGE != 0 && !Buffer::can_hold(path, value) {
+            let (_, bytes) = self.large[usize::from(at)].as_mut().expect("a slot has its record");
+            self.large_bytes = self.large_bytes + path.len() + value.len() - bytes.len();
+            *bytes = [path, value].concat().into();
             return;
         }
         self.free(index);

@@ -29,7 +29,7 @@ fn mask_bytes(base: &[u8]) -> usize {
 
 /// Copies a few bytes without a call of `memcpy`, which would cost more than the rest of reading a small record.
 #[inline(always)]
-pub(super) fn copy_short(from: &[u8], to: &mut [u8]) {
+pub(in crate::store) fn copy_short(from: &[u8], to: &mut [u8]) {
     #[inline(always)]
     fn both_ends<const N: usize>(from: &[u8], to: &mut [u8]) {
         let last = from.len() - N;
@@ -150,6 +150,16 @@ impl<'b> Value<'b> {
         }
         copy_short(own, &mut value[covered..]);
         &value[..covered + own.len()]
+    }
+
+    /// Passes a start of it to `test`, of at least one byte unless it is empty.
+    #[inline]
+    pub(in crate::store) fn starts_with(self, test: impl FnOnce(&[u8]) -> bool) -> bool {
+        if self.base.is_empty() {
+            return test(self.stored);
+        }
+        let (mask, own) = self.parts();
+        test(if mask & 1 == 0 { own } else { self.base })
     }
 
     pub(in crate::store) fn to_cow(self) -> std::borrow::Cow<'b, [u8]> {

@@ -14,7 +14,7 @@ use crate::wal::{Change, Changes};
 const TABLE: &[u8] = b"C\0\0";
 const KEYS: &[u8] = b"K\0\0";
 
-fn partition() -> PartitionId {
+pub(crate) fn partition() -> PartitionId {
     PartitionId::new(0).unwrap()
 }
 
@@ -28,7 +28,10 @@ fn path(table_name: &[u8], rng: &mut Rng) -> Vec<u8> {
     [prefix(table_name, rng), vec![9; rng.usize(..2) * 5], name].concat()
 }
 
-fn scanned(limit: usize, scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn scanned(
+    limit: usize,
+    scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>,
+) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut records = Vec::new();
     let visit = &mut |path: &[u8], value: &[u8]| {
         records.push((path.to_vec(), value.to_vec()));

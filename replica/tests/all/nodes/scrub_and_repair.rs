@@ -21,7 +21,16 @@ impl Procedures for FailsAfterWriting {
 }
 
 fn three_nodes() -> Nodes {
-    let settings = Settings { verify_every_ms: 500, ..Settings::default() };
+    three_nodes_with_blocks_of(Settings::default().block_bytes)
+}
+
+/// For each node and each form of the set `tags`: the node, the cluster, and the records that the set's cells take.
+fn each_node_and_form() -> impl Iterator<Item = (usize, Nodes, usize)> {
+    (0..3).flat_map(|at| [(0, 2), (2_048, 1)].map(|(bytes, records)| (at, three_nodes_with_blocks_of(bytes), records)))
+}
+
+fn three_nodes_with_blocks_of(block_bytes: usize) -> Nodes {
+    let settings = Settings { verify_every_ms: 500, block_bytes, ..Settings::default() };
     let mut nodes = Nodes::with_procedures(3, settings, Arc::new(FailsAfterWriting));
     for write in [
         ("cart", Write::Set(b"milk".to_vec())),
@@ -94,9 +103,8 @@ fn key_missing_from_one_disk_is_still_repaired_after_a_procedure_call_was_rolled
 
 #[test]
 fn set_members_missing_from_one_disk_are_restored_and_can_be_removed() {
-    for at in 0..3 {
-        let mut nodes = three_nodes();
-        assert_eq!(nodes.tamper(at, b'C', b"tags", None), 2);
+    for (at, mut nodes, records) in each_node_and_form() {
+        assert_eq!(nodes.tamper(at, b'C', b"tags", None), records);
         nodes.process(at, Event::Scrub);
         nodes.pass_time(200);
         assert_converged(&nodes);
@@ -127,10 +135,9 @@ fn undecodable_record_raises_an_alarm_and_is_restored_from_other_owners() {
 /// The scrub must not replace an unreadable record by an empty one: the clock covers its value, so that is a removal.
 #[test]
 fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
-    for at in 0..3 {
-        let mut nodes = three_nodes();
+    for (at, mut nodes, records) in each_node_and_form() {
         assert_eq!(nodes.tamper(at, b'K', b"cart", Some(&[3, 0xff, 0xff])), 1);
-        assert_eq!(nodes.tamper(at, b'C', b"tags", Some(&[3, 0xff, 0xff])), 2);
+        assert_eq!(nodes.tamper(at, b'C', b"tags", Some(&[3, 0xff, 0xff])), records);
         nodes.process(at, Event::Scrub);
         nodes.pass_time(2);
         for entry in 0..3 {
@@ -143,6 +150,43 @@ fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
         let tags =
             nodes.contents(at).cells.into_iter().filter(|((key, _), cell)| key == b"tags" && !cell.live.is_empty());
         assert_eq!(tags.count(), 2, "damaged at {at}: {:?}", nodes.alarms());
+    }
+}
+
+#[test]
+fn damaged_block_of_a_list_or_a_set_is_found_and_repaired_and_its_key_can_be_removed() {
+    let names = || (0..100).map(|n| ByteString::from(format!("{n:02}")));
+    let list = Write::Put(CellKind::Item, names().map(|name| (name, "an element".into())).collect());
+    for (at, write) in (0..3).flat_map(|at| [(at, list.clone()), (at, Write::Add(names().collect()))]) {
+        let mut nodes = three_nodes();
+        nodes.send(0, request("packed", Operation::Write(write)));
+        nodes.pass_time(60);
+        let cells = |nodes: &Nodes| nodes.contents(at).cells.keys().filter(|(key, _)| key == b"packed").count();
+        // It starts as a block does.
+        assert!((1..4).contains(&nodes.tamper(at, b'C', b"packed", Some(&[6, 1, 2]))));
+        nodes.process(at, Event::Scrub);
+        nodes.pass_time(400);
+        assert!(nodes.alarms().iter().any(|alarm| alarm.contains("a cell of key \"packed\" is unreadable")));
+        assert_converged(&nodes);
+        assert_eq!(cells(&nodes), 100, "damaged at {at}");
+        nodes.send(0, request("packed", Operation::Write(Write::RemoveKey)));
+        nodes.pass_time(60);
+        assert_eq!(cells(&nodes), 0, "damaged at {at}");
+    }
+}
+
+/// The key counts as new, so the member goes into a block, beside the records of the others.
+#[test]
+fn members_of_a_set_that_has_lost_its_header_survive_an_add() {
+    for at in 0..3 {
+        let mut nodes = three_nodes_with_blocks_of(0);
+        (0..3).for_each(|at| nodes.set_settings(at, Settings { verify_every_ms: 500, ..Settings::default() }));
+        assert_eq!(nodes.tamper(at, b'K', b"tags", None), 1);
+        nodes.send(at, request("tags", Operation::Write(Write::Add(vec!["z".into()]))));
+        nodes.process(at, Event::Scrub);
+        nodes.pass_time(300);
+        assert_converged(&nodes);
+        assert_eq!(nodes.contents(at).cells.keys().filter(|(key, _)| key == b"tags").count(), 3, "lost at {at}");
     }
 }
 

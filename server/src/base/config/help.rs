@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Security", "tls- peer-tls- https requirepass-file cluster-secret protected-mode aclfile acllog-max-len"),
     (
         "Storage",
-        "in-memory engine when-damaged appendonly appendfsync save dbfilename rdb-target cache-bytes maxdisk maxmemory-policy",
+        "in-memory engine when-damaged appendonly appendfsync save dbfilename rdb-target cache-bytes block-bytes maxdisk maxmemory-policy",
     ),
     (
         "Redis compatibility",

@@ -106,6 +106,9 @@ macro_rules! with_table {
                 /// 1: a node that starts and reaches no other member is ready, although its data may be old. A cluster of
                 /// two needs this. 0: it is not ready until it has reached one.
                 ready_alone: Switch, "0|1", 0, 0..=1;
+                /// A set, hash or sorted set of up to this many bytes is stored as one block, and a list or stream in blocks of
+                /// half that. 0: each element that is written gets a record of its own, which takes more memory and disk.
+                block_bytes: Bytes, "BYTES", 2 << 10, 0..=replica::MAX_BLOCK_BYTES as u64;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

@@ -90,8 +90,15 @@ pub(crate) fn settings(node: &Host, share: Share) -> Settings {
         _ if node.can_propose() => RetryPolicy::Once,
         _ => RetryPolicy::IfGone,
     };
+    // While a member runs release 0.6.0, this node can still go back to it.
+    let block_bytes = if node.are_all_members_current() { node.config.block_bytes.get() as usize } else { 0 };
+    if block_bytes > 0 {
+        node.disk.expect_blocks();
+    }
     Settings {
         durability,
+        block_bytes,
+        shortens_deltas: node.are_all_members_current(),
         timeout_ms: node.config.timeout_ms.get(),
         repeats_writes,
         stand_in_bytes: share.of(node.config.stand_in_bytes.get()),

@@ -23,9 +23,11 @@ use crate::storage::engine::Engine;
 use crate::storage::engine::batch_number::BATCH_KEY;
 
 const MAGIC: &[u8; 4] = b"dtlg";
-/// The version of a store whose log may have events. Earlier releases refuse it, instead of taking those for damage.
-const VERSION: u8 = 5;
-/// As [`VERSION`], from release 0.3.0, whose log has no splices.
+/// The version of a store that may have blocks of cells. Earlier releases refuse it, instead of taking those for damage.
+const VERSION: u8 = 6;
+/// The version of any other store whose log may have events.
+const VERSION_WITHOUT_BLOCKS: u8 = 5;
+/// The same, from release 0.3.0, whose log has no splices.
 const VERSION_WITHOUT_SPLICES: u8 = 4;
 /// The version of a store with any other log. Release 0.1.0 refuses it, instead of ignoring the log.
 const VERSION_WITHOUT_EVENTS: u8 = 3;
@@ -51,6 +53,8 @@ pub(super) struct Entry {
     pub(super) has_log: bool,
     /// Whether the log may have the events of clocks.
     pub(super) has_events: bool,
+    /// Whether the log and the records may have blocks of cells.
+    pub(super) has_blocks: bool,
     /// Without a log: a lower bound for the next batch's sequence number in fjall's journal.
     pub(super) min_seqno: u64,
     /// Whether a damaged record was found.
@@ -72,8 +76,13 @@ impl Entry {
 
     fn encode(&self, turn: u64) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        let with_log = if self.has_events { VERSION } else { VERSION_WITHOUT_EVENTS };
-        out.extend([if self.has_log { with_log } else { VERSION_WITHOUT_LOG }, u8::from(self.is_suspect)]);
+        let version = match self {
+            Self { has_log: false, .. } => VERSION_WITHOUT_LOG,
+            Self { has_events: false, .. } => VERSION_WITHOUT_EVENTS,
+            Self { has_blocks: false, .. } => VERSION_WITHOUT_BLOCKS,
+            _ => VERSION,
+        };
+        out.extend([version, u8::from(self.is_suspect)]);
         for number in [self.store_id, turn, self.written, self.synced, self.min_seqno] {
             out.extend(number.to_be_bytes());
         }
@@ -98,8 +107,10 @@ impl Entry {
             [store_id, turn, written, synced, min_seqno].map(|bytes| u64::from_be_bytes(*bytes));
         let has_log = head[4] >= VERSION_WITHOUT_EVENTS;
         let has_events = head[4] >= VERSION_WITHOUT_SPLICES;
+        let has_blocks = head[4] > VERSION_WITHOUT_BLOCKS;
         let is_suspect = head[5] != 0;
-        Ok((turn, Self { store_id, written, synced, min_seqno, has_log, has_events, is_suspect, boot_id: *boot_id }))
+        let boot_id = *boot_id;
+        Ok((turn, Self { store_id, written, synced, min_seqno, has_log, has_events, has_blocks, is_suspect, boot_id }))
     }
 }
 
@@ -229,15 +240,18 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records that the log may have events, in both slots, unless that is the case already.
+    /// Records that the log may have events, and perhaps blocks, in both slots, unless that is the case already.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(super) fn note_events(&self) -> io::Result<()> {
-        if self.entry().has_events {
+    pub(super) fn note_frames(&self, has_blocks: bool) -> io::Result<()> {
+        let known = self.entry();
+        let has_blocks = has_blocks || known.has_blocks;
+        if known.has_events && known.has_blocks == has_blocks {
             return Ok(());
         }
-        (0..2).try_for_each(|_| self.update(|entry| entry.has_events = true).and_then(|()| self.file.sync_data()))
+        let note = |entry: &mut Entry| (entry.has_events, entry.has_blocks) = (true, has_blocks);
+        (0..2).try_for_each(|_| self.update(note).and_then(|()| self.file.sync_data()))
     }
 
     /// Records that the store has a log and that all batches up to `last` are synced, in both slots.

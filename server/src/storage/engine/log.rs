@@ -260,9 +260,9 @@ impl Log {
         }
     }
 
-    /// Records in the ledger that the log may have events, which release 0.2.0 cannot replay.
-    pub(super) fn note_events(&self) -> io::Result<()> {
-        self.ledger.note_events()
+    /// Records in the ledger that the log may have events, and perhaps blocks, which earlier releases cannot replay.
+    pub(super) fn note_frames(&self, has_blocks: bool) -> io::Result<()> {
+        self.ledger.note_frames(has_blocks)
     }
 
     /// Syncs all batches to disk.

@@ -11,6 +11,7 @@ mod layers;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -55,6 +56,7 @@ pub(crate) struct Logged {
     is_checkpoint_unfinished: Mutex<bool>,
     /// A copy that can be read while the log waits for the disk.
     stats: Mutex<LogStats>,
+    expects_blocks: AtomicBool,
 }
 
 impl Logged {
@@ -75,6 +77,7 @@ impl Logged {
             log: Mutex::new(log),
             recent: RwLock::new(Recent { latest: Arc::new(changes.records), frozen: Arc::default() }),
             is_checkpoint_unfinished: Mutex::new(false),
+            expects_blocks: AtomicBool::new(false),
         };
         // This comes last, because it reads the clocks through the replayed changes.
         this.finish_replay(changes.replay)?;
@@ -139,6 +142,11 @@ impl Logged {
         stats.checkpoint_time += took;
     }
 
+    /// Makes release 0.6.0 refuse the directory from the next frame on. A worker calls it before it writes blocks of cells.
+    pub(crate) fn expect_blocks(&self) {
+        self.expects_blocks.store(true, Ordering::Relaxed);
+    }
+
     /// Keeps the batches from the next one on in the log.
     pub(crate) fn pin(&self) -> Pin {
         self.log().pin()
@@ -168,7 +176,7 @@ impl Logged {
         let mut log = self.log();
         // The ledger is marked first, so that a release that cannot replay a worker's frames never opens a log with any.
         if has_frames {
-            log.note_events().map_err(|error| self.engine_error(error))?;
+            log.note_frames(self.expects_blocks.load(Ordering::Relaxed)).map_err(|error| self.engine_error(error))?;
         }
         log.append(frames, sync).map_err(|error| self.engine_error(error))?;
         {

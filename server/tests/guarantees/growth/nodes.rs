@@ -128,7 +128,8 @@ impl Nodes {
     }
 
     fn open(actor: Actor, partition: PartitionId, disk: &mut Disk, node: &Arc<Host>) -> Core {
-        let settings = Settings { expiry_grace_ms: cluster::GRACE_MS, ..Settings::default() };
+        // The small and the large key must have the same form, which would otherwise count as growth.
+        let settings = Settings { expiry_grace_ms: cluster::GRACE_MS, block_bytes: 40, ..Settings::default() };
         let mut core = cluster::core(actor, settings, &[partition], disk, node);
         core.set_connection_mask(u64::MAX);
         core.set_table_limit(usize::MAX);

@@ -66,6 +66,7 @@ impl Coordinator<'_> {
         let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
         let mut delta = self.replication.bundles.delta.take().unwrap_or_default();
         delta.takes_patches = true;
+        delta.takes_next_cells = self.local.settings.shortens_deltas;
         pending.set_delta(delta);
         let executed = self.local.transact_within(turn, partition, budget, |copy, txn| {
             let call_records = match call {

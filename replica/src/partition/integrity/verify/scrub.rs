@@ -290,6 +290,10 @@ impl Partition {
         let OpenKey { record, .. } = &open;
         let is_right = (record.live_cells_by_kind, record.has_ttl, record.cell_count, record.digest)
             == (counts, has_ttl, cell_count, digest);
+        // A key that had lost its record may have got a block beside its old cells.
+        if !is_right && self.unpack(txn, key)? {
+            return self.scrub_key(txn, (path, stored), key, Cells::Unknown, report);
+        }
         if !is_right {
             self.caches.rank_indexes.get_mut().invalidate(key);
             if decodes {

@@ -10,6 +10,7 @@ use crate::partition::indexes::ranks::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::plain::Stored;
 use crate::partition::plain::write::{Applied, OldCell, PlainWrite};
 use crate::partition::records::open::size_of;
+use crate::store::{Hint, Txn};
 
 /// Returns the position of a cell in its rank index, unless it is a score that is a sum.
 #[inline]
@@ -76,7 +77,11 @@ impl PlainWrite<'_, '_> {
             return None;
         }
         self.open.cell_path(kind, name);
-        let old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
+        let mut old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
+        // A queue that is mostly empty needs no block: that of one cell is larger than its record.
+        if self.open.head.cell_count == 0 {
+            old.record.hint = Hint::OWN_RECORD;
+        }
         self.change_cell(kind, name, &old, Some(Payload::Value(value)));
         self.save(None, None);
         self.count(Applied::changed(1));
@@ -95,9 +100,10 @@ impl PlainWrite<'_, '_> {
         }
         let first = self.partition.mint();
         let was_direct = self.pending.is_direct;
-        let old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
+        let mut old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
         for (name, value) in cells {
-            self.open.cell_path(kind, name);
+            let count = self.open.size().1;
+            old.record.hint = Txn::hint_among(self.open.cell_path(kind, name), count);
             let payload = if kind == CellKind::Member { Payload::Member } else { Payload::Value(value) };
             self.change_cell(kind, name, &old, Some(payload));
             // No replica is sent these events, so the first stands for all.
@@ -149,8 +155,9 @@ impl PlainWrite<'_, '_> {
     ) -> Result<Option<OldCell>, StoreError> {
         let partition = &*self.partition;
         let is_indexed = partition.caches.rank_indexes.borrow().has(self.key, kind);
+        let count = self.open.size().1;
         let path = self.open.cell_path(kind, name);
-        let (old, hint) = self.txn.find(path, |record| {
+        let (old, hint) = self.txn.find_among(path, count, |record| {
             let Some(record) = record else { return Some((None, 0, 0, SortKey::Unranked)) };
             plain::read_cell(record, &partition.actors, |single| {
                 let sort_key = if is_indexed { sort_key(kind, single)? } else { SortKey::Unknown };

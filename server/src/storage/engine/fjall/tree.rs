@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
+use fjall::config::{CompressionPolicy, PartitioningPolicy};
+use fjall::{AbstractTree as _, CompressionType, Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::base::os::file_limit::{self, retry_while_exhausted};
@@ -39,10 +39,12 @@ impl Tree {
             .worker_threads_unchecked(0)
             .cache_size(cache_bytes);
         let database = builder.open().map_err(open_error)?;
+        // A keyspace remembers its options, so one of an earlier release compresses only its deeper levels.
         // Filters and indexes that are not pinned in memory are split, so that each part fits a shard of the cache.
         let options = || {
             KeyspaceCreateOptions::default()
                 .compaction_strategy(merge::leveled())
+                .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
                 .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
                 .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
         };

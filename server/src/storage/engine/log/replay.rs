@@ -137,7 +137,14 @@ fn salvage_batch(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Replayin
     for item in batch {
         match item {
             Item::Change(change) if !change.is_prefix && !wanted(change.key) => {}
-            Item::Change(change) => changes.apply(*change),
+            Item::Change(change) => {
+                let dropped_before = changes.replay.dropped_splices();
+                changes.apply(*change);
+                // It builds on a record of the log that is lost.
+                if changes.replay.dropped_splices() > dropped_before && loss.keys.iter().any(|key| key == change.key) {
+                    loss.add_record(change.key);
+                }
+            }
             Item::Unreadable(key) => loss.add_record(key),
             Item::Commit { .. } => {}
         }
