@@ -36,6 +36,7 @@ pub(super) fn undo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if keys.size(key)?.0.is_none() {
         keys.write(key, &Write::Remove(CellKind::Note, Vec::new()))?;
     }
+    keys.remove_expired_fields(key)?;
     let database = keys.namespace().unwrap_or_default();
     let mut timeline = Timeline::read(&database.stored(key), &choice, &flushes_of(database, keys)?, keys)?;
     if timeline.writes == 0 {

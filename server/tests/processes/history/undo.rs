@@ -233,6 +233,7 @@ fn undo_of_a_write_of_a_ttl_equals_a_replay_after_that_has_passed() {
         ("SET @ a PXAT 9000000000000", "PEXPIRE @ 1500", "SET @ c KEEPTTL"),
         ("SET @ 1 PXAT 9000000000000", "PEXPIRE @ 1500", "INCR @"),
         ("HSET @ f a g b", "HPEXPIRE @ 1500 FIELDS 1 f", "HSETEX @ KEEPTTL FIELDS 1 f c"),
+        ("HSET @ f a g b", "HPEXPIRE @ 1500 FIELDS 1 f", "HSET @ g c"),
     ];
     let node = in_memory(&[]);
     let [mut app, mut deploy, _] = with_users(&node);

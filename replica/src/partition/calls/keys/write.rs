@@ -134,6 +134,19 @@ impl Keys<'_, '_> {
         })
     }
 
+    /// Removes the expired fields of a key that are still stored, which puts them into its history.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn remove_expired_fields(&mut self, key: &[u8]) -> Result<(), Failure> {
+        let stored = self.locate(key)?;
+        for field in self.partitions.current().due_fields(self.txn, &stored, self.now_ms())? {
+            // Any change of a field removes its expired entries first.
+            self.change(key, Target::AnyType(&CellId::field(field)), |_, _, _, _| Ok(()))?;
+        }
+        Ok(())
+    }
+
     /// Writes what a key shows again under new dots, so that it survives a concurrent removal. Values keep their times,
     /// so a concurrent overwrite still shows, and the increments of other actors become part of a counter's value. O(cells).
     ///
