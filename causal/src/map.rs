@@ -90,7 +90,7 @@ impl<K, V, S> ReplicatedMap<K, V, S> {
     }
 }
 
-/// A map on disk. A value is stored as CBOR and passed on as it was written. Only a read decodes it, so devices may run different
+/// A map on disk. A value is stored as CBOR and forwarded as it was written. Only a read decodes it, so devices may run different
 /// versions of an app.
 ///
 /// Each method can fail with [`Error::Storage`] or [`Error::Damaged`]. A method that fails has changed nothing, unless the storage

@@ -52,7 +52,7 @@ impl<K: Key, V: DeserializeOwned + PartialEq> Entry<K, V> {
 
 /// Precedes a value in postcard. No CBOR begins with it.
 const POSTCARD: u8 = 0xff;
-/// The same for JSON.
+/// Precedes a value in JSON. No CBOR begins with it either.
 const JSON: u8 = 0xfe;
 
 /// Like [`encode`], for a value that cannot be refused. If CBOR cannot hold it, it is in postcard, which only its own type can read.

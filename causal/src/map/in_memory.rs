@@ -91,7 +91,7 @@ impl<K: Ord + Clone, V> InMemory<K, V> {
 /// A map whose rows are all in memory, for storage that is asynchronous. Each operation returns a [`Batch`], and takes effect when
 /// the app has stored that. It has no name and no transactions, and a sync is two messages of any size.
 ///
-/// Values are stored and passed on as they were written, so devices may run different versions of an app. A value that is no `V` is
+/// Values are stored and forwarded as they were written, so devices may run different versions of an app. A value that is no `V` is
 /// left out of reads, and no write replaces it. [`Self::undecodable`] lists the keys that have one.
 ///
 /// ```

@@ -1,4 +1,4 @@
-//! What 0.6.0 has stored and sent, and the import of a map in memory.
+//! The stores and messages of 0.6.0, and the import of a map in memory.
 
 use std::collections::BTreeMap;
 

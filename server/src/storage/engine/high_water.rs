@@ -27,7 +27,7 @@ const MAGIC: &[u8; 4] = b"dtlg";
 const VERSION: u8 = 6;
 /// The version of any other store whose log may have events.
 const VERSION_WITHOUT_BLOCKS: u8 = 5;
-/// The same, from release 0.3.0, whose log has no splices.
+/// The version of a store of release 0.3.0, whose log may have events but no splices.
 const VERSION_WITHOUT_SPLICES: u8 = 4;
 /// The version of a store with any other log. Release 0.1.0 refuses it, instead of ignoring the log.
 const VERSION_WITHOUT_EVENTS: u8 = 3;
