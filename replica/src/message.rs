@@ -497,6 +497,7 @@ impl Message {
         match self {
             Message::Missing(..) | Message::Streamed(..) | Message::PageWithNeeds(..) => true,
             Message::Surveyed(.., answer) => !answer.deltas().is_empty(),
+            Message::Handover(_, message) => matches!(message.0, handover::Handover::Pulled(_)),
             // A question has no data, and must keep its place among the deltas.
             Message::Verify(_, comparison) => !comparison.what.is_question(),
             _ => false,

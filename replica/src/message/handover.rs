@@ -32,11 +32,13 @@ pub(crate) enum Handover {
     Abandon(Ticket),
     /// The outcomes of forwarded writes, for their retries.
     Executed(Vec<Executed>),
+    /// The same for a node that pulls their events. It is bulk data, so that the pages cannot overtake it.
+    Pulled(Vec<Executed>),
 }
 
 impl HandoverMessage {
     pub(crate) fn is_well_formed(&self) -> bool {
-        let Handover::Executed(all) = &self.0 else { return true };
+        let (Handover::Executed(all) | Handover::Pulled(all)) = &self.0 else { return true };
         all.iter().all(Executed::is_well_formed)
     }
 

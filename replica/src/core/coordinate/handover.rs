@@ -321,7 +321,7 @@ impl Coordinator<'_> {
             Handover::Abandon(ticket) => self.on_abandoned(turn.now.mono_ms, from, ticket),
             Handover::Unflushed { ticket, answer, clock } => self.on_unflushed(turn, from, ticket, *answer, clock),
             Handover::AskDurable { ticket, clock } => self.on_ask_durable(turn, from, partition, ticket, &clock),
-            Handover::Executed(all) => {
+            Handover::Executed(all) | Handover::Pulled(all) => {
                 all.into_iter().for_each(|executed| self.state.keep_outcome(turn.now.mono_ms, partition, executed));
             }
             Handover::Durable(ticket) => self.on_durable(turn, ticket),

@@ -84,6 +84,27 @@ fn increment_takes_effect_once_whichever_message_is_the_last_of_its_coordinator(
 }
 
 #[test]
+fn retry_undoes_no_later_write_although_pages_overtake_other_messages() {
+    let mut nodes = started();
+    nodes.lose(|from, to, _| (from, to) == (0, 1));
+    assert_eq!(numbers(nodes.send(1, write(Write::Set("queued".into())))), []);
+    assert_eq!(numbers(nodes.send(0, write(Write::Set("done".into())))), [Some(1)]);
+    // Pages take another connection than requests and answers.
+    let mut awaits_page = false;
+    nodes.lose(move |from, _, message| {
+        awaits_page |= matches!(message, Message::Pull(..));
+        awaits_page &= !matches!(message, Message::Missing(..) | Message::PageWithNeeds(..));
+        awaits_page && from == 2 && !message.is_bulk()
+    });
+    let answers = nodes.answers_to(|nodes| {
+        nodes.up(&[1, 2]);
+        nodes.pass_time(10);
+    });
+    assert_eq!(numbers(answers), [Some(1)]);
+    assert_eq!(healed(&mut nodes), "done");
+}
+
+#[test]
 fn first_attempt_that_arrives_after_its_retry_does_not_run() {
     for later_writes in [0, 2] {
         let mut nodes = started();

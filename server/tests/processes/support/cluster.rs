@@ -92,7 +92,7 @@ impl Restartable {
 
     pub(crate) fn with_links_in_zones(zones: &[&'static str], flags: &'static [&'static str]) -> (Self, Links) {
         let first = super::three_free_ports();
-        let mut links = Links::before([0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at + 10_000)));
+        let links = Links::before([0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at + 10_000)));
         let cluster = Self::start_at(first, zones, flags, Some(links.addresses.clone()));
         links.identify(&cluster.nodes);
         (cluster, links)

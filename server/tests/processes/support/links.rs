@@ -7,12 +7,17 @@ use std::time::Duration;
 
 use super::Process;
 
-/// The silent links: the id of the node that dials, and the index of the node that it dials.
-type Silent = Arc<Mutex<Vec<([u8; 16], usize)>>>;
+#[derive(Default)]
+struct Silence {
+    ids: [[u8; 16]; 3],
+    /// The silent links: the index of the node that dials, and that of the node that it dials.
+    links: Vec<(usize, usize)>,
+}
+
+type Silent = Arc<Mutex<Silence>>;
 
 pub(crate) struct Links {
     pub(super) addresses: [String; 3],
-    ids: [[u8; 16]; 3],
     silent: Silent,
 }
 
@@ -31,17 +36,18 @@ impl Links {
             });
             address
         });
-        Self { addresses, ids: Default::default(), silent }
+        Self { addresses, silent }
     }
 
-    pub(super) fn identify(&mut self, nodes: &[Process; 3]) {
+    pub(super) fn identify(&self, nodes: &[Process; 3]) {
         let id_of = |node: &Process| u128::from_str_radix(&node.client().info("node_id"), 16).expect("an id in hex");
-        self.ids = nodes.each_ref().map(|node| id_of(node).to_be_bytes());
+        let ids = nodes.each_ref().map(|node| id_of(node).to_be_bytes());
+        self.silent.lock().expect("no panic").ids = ids;
     }
 
     /// Holds back all messages on these links, each from one node to another, and lets all others flow.
     pub(crate) fn silence(&self, links: &[(usize, usize)]) {
-        *self.silent.lock().expect("no panic") = links.iter().map(|(from, to)| (self.ids[*from], *to)).collect();
+        self.silent.lock().expect("no panic").links = links.to_vec();
     }
 }
 
@@ -51,11 +57,10 @@ fn relay(near: &TcpStream, target: &str, to: usize, silent: &Silent) -> std::io:
     let start = Mutex::new(Vec::<u8>::new());
     let is_silent = || {
         let start = start.lock().expect("no panic");
-        silent
-            .lock()
-            .expect("no panic")
-            .iter()
-            .any(|(id, node)| *node == to && start.windows(16).any(|window| window == id))
+        let silent = silent.lock().expect("no panic");
+        // The cluster's id comes first, and equals that of its first node.
+        let from = start.windows(16).rev().find_map(|window| silent.ids.iter().position(|id| id == window));
+        from.is_some_and(|from| silent.links.contains(&(from, to)))
     };
     let copy = |mut source: &TcpStream, mut sink: &TcpStream, is_outward: bool| {
         let _ = sink.set_nodelay(true);

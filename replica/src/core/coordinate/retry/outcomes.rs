@@ -64,7 +64,7 @@ impl CoordinatorState {
             self.outcomes.all.iter().filter(|(of, executed)| *of == partition && !clock.contains(&executed.next_dot));
         let lacking: Vec<Executed> = lacking.map(|(_, executed)| executed.clone()).collect();
         if !lacking.is_empty() {
-            turn.out.push(send(to, partition, Handover::Executed(lacking)));
+            turn.out.push(send(to, partition, Handover::Pulled(lacking)));
         }
     }
 }
