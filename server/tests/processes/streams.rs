@@ -73,7 +73,10 @@ fn consumer_group_delivers_each_entry_once_or_once_per_side_if_each_side_decides
     assert_eq!(at_a.run("DOT.CONFIG SET conditional-quorum 0"), "OK");
     assert_eq!(at_a.run("DOT.FAULT CUT a"), "OK");
     for client in [&mut at_a, &mut at_b] {
-        assert_eq!(ids(&client.run("XREADGROUP GROUP g x STREAMS log >")), [last.as_str()], "on either side");
+        // A write that is on its way across the cut fails. A read is retried, so its reply shows that the worker knows of the cut.
+        assert_eq!(client.run("XLEN log"), "8");
+        let delivered = client.run("XREADGROUP GROUP g x STREAMS log >");
+        assert_eq!(ids(&delivered), [last.as_str()], "on either side: {delivered}");
     }
     assert_eq!(at_b.run("DOT.FAULT HEAL"), "OK");
     for client in [&mut at_a, &mut at_b, &mut at_c] {
