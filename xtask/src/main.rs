@@ -99,7 +99,7 @@ fn lint_scripts() -> Outcome {
     run(&mut command("python3 causal/format/reference.py --check"))?;
     run(&mut command("ruff check --no-cache ."))?;
     run(&mut command("mypy --strict --cache-dir target/mypy laws/adapters/laws.py laws/foreign/pycrdt_map.py"))?;
-    run(&mut command("mypy --strict --cache-dir target/mypy benches/chart.py benches/failover_chart.py"))?;
+    run(&mut command("mypy --strict --cache-dir target/mypy benches"))?;
     js::compile("--project js/tsconfig.check.json")?;
     js::compile("--project server/src/http/page/tsconfig.json")?;
     run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
