@@ -29,6 +29,8 @@ mod rebase;
 mod rejected;
 #[cfg(any(unix, windows))]
 mod review;
+#[cfg(any(unix, windows))]
+mod stored_change;
 mod subscription;
 mod typed;
 mod withdrawal;

@@ -1,7 +1,7 @@
 //! [`Hub`], a node's replica of a document, and the parts in which it is stored.
 //!
 //! ```text
-//! part = 00 change ..  |  01 version snapshot  |  02 counted (version snapshot) version snapshot
+//! part = 00 (basis? change) ..  |  01 version snapshot  |  02 counted (version snapshot) version snapshot
 //!      | 02 counted (version snapshot) 00 removed records
 //! ```
 //! A key can be created as JSON and as a typed document at once. Neither is lost: each has its own state, and goes on
@@ -19,9 +19,10 @@ use crate::bytes::{put_counted, type_hash};
 use crate::durable::minter;
 use crate::hub::json_change::CheckedEdit;
 use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts, Snapshot};
-use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives};
+use crate::hub::message::{Lives, Version, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::review::Review;
+use crate::hub::stored_change;
 use crate::hub::subscription::Request;
 use crate::hub::typed::Untyped;
 use crate::kernel::stable::Keep;
@@ -174,9 +175,9 @@ impl Hub {
             let from = &mut Reader::new(part);
             match from.array()? {
                 [CHANGES] => {
-                    for change in read_changes(from)? {
-                        let kind = if change.delta.get(1..4) == Some(&typed_hash) { &mut typed } else { &mut json };
-                        kind.changes.push((change, at));
+                    for stored in stored_change::read_all(from)? {
+                        let is_typed = stored.change.delta.get(1..4) == Some(&typed_hash);
+                        if is_typed { &mut typed } else { &mut json }.changes.push((stored, at));
                     }
                 }
                 [SNAPSHOT] => json.snapshots.push(Snapshot::from_bytes(from.rest())?),

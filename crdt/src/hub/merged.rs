@@ -10,6 +10,7 @@ use crate::hub::message::{Change, Down, Lives, Up, Version};
 use crate::hub::news::{News, Receiver, may_reveal, names_removed_keys, news_of, patch_for};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::review::Review;
+use crate::hub::stored_change::{self, StoredChange};
 use crate::hub::subscription::Request;
 use crate::kernel::renaming::{FIRST_DERIVED, from_counter};
 use crate::kernel::stable::Keep;
@@ -17,7 +18,9 @@ use crate::kernel::store::Purpose;
 use crate::kernel::twins::{Retired, held};
 use crate::sync::history::{Advance, Head, History};
 use crate::types::json::removed_records::RemovedRecords;
-use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
+use crate::{Delta, Digest, Edit, Error, Json, Patch, Replica, State, SyncError};
+
+type Dots = CausalContext<ActorId>;
 
 /// The first byte of a part that has changes.
 pub(super) const CHANGES: u8 = 0;
@@ -65,7 +68,7 @@ pub enum Horizon<'m> {
 /// The contents of stored parts. Each change has the index of its part.
 #[derive(Default)]
 pub(super) struct Parts<'p> {
-    pub(super) changes: Vec<(Change, usize)>,
+    pub(super) changes: Vec<(StoredChange, usize)>,
     pub(super) snapshots: Vec<Snapshot<'p>>,
 }
 
@@ -124,12 +127,12 @@ impl<C: Synced> Merged<C> {
     pub(super) fn load(&mut self, parts: Parts<'_>, includes: &mut [bool]) -> Result<(), DecodeError> {
         let (Parts { mut changes, snapshots }, mut stored) = (parts, Version::default());
         // An actor's changes keep their order, and every node picks the same side of a fork.
-        changes.sort_by_cached_key(|(change, _)| {
+        changes.sort_by_cached_key(|(StoredChange { change, .. }, _)| {
             let head = change.head();
             (head.at_ms, change.actor, head.count, head.hash)
         });
         snapshots.iter().for_each(|snapshot| stored.join(&snapshot.version));
-        for (change, _) in &changes {
+        for (StoredChange { change, .. }, _) in &changes {
             if stored.of(&change.actor) == change.after {
                 stored.raise(&change.actor, change.head());
             }
@@ -165,20 +168,21 @@ impl<C: Synced> Merged<C> {
         }
         let mut has_recalled = false;
         let mut has_edited_removed = false;
-        for (change, at) in &parts.changes {
+        for (StoredChange { change, basis }, at) in &parts.changes {
             let head = self.history.version.of(&change.actor);
             includes[*at] &= change.after.count <= head.count;
             if change.after == head {
                 let delta = Delta::<C>::from_own_bytes(&change.delta)?;
                 // A device that has sent two nodes different edits under one dot loses one of them.
                 if self.replica.state_mut().check(&delta).is_ok() {
-                    if let (Some(ours), Some(theirs)) = (self.state().as_json(), delta.touched().as_json()) {
+                    if let Some((ours, theirs)) = self.jsons(&delta) {
                         has_edited_removed |= ours.has_removed_target_of(theirs);
                         if !has_recalled && self.removed.may_be_edited_by(ours, theirs) {
                             self.recall_removed();
                             has_recalled = true;
                         }
                     }
+                    self.replica.findings.basis.clone_from(basis);
                     self.take(Advance::Change(change.clone()), &delta);
                 }
             }
@@ -252,7 +256,7 @@ impl<C: Synced> Merged<C> {
                 before.into_iter().for_each(|before| review.end(before, &state));
             }
         }
-        Ok(deltas.iter().fold(Part::None, |part, delta| part.and(self.record(author, wall_ms, delta))))
+        Ok(deltas.iter().fold(Part::None, |part, delta| part.and(self.record(author, wall_ms, delta, &Dots::new()))))
     }
 
     /// Merges a snapshot, without the actors of which the two sides hold different edits.
@@ -315,7 +319,8 @@ impl<C: Synced> Merged<C> {
         let (delta, ()) = edited?;
         self.keep_removed(&delta);
         self.replica.take(&delta);
-        Ok(repair.and(self.record(author, wall_ms, &delta)))
+        let basis = self.basis_of(&delta);
+        Ok(repair.and(self.record(author, wall_ms, &delta, &basis)))
     }
 
     fn begin(&mut self, author: &Author, wall_ms: u64) -> Result<(), Error<ActorId>> {
@@ -325,17 +330,27 @@ impl<C: Synced> Merged<C> {
     }
 
     /// Records a delta that the replica has just made.
-    fn record(&mut self, author: &mut Author, wall_ms: u64, delta: &Delta<C>) -> Part {
+    fn record(&mut self, author: &mut Author, wall_ms: u64, delta: &Delta<C>, basis: &Dots) -> Part {
         if delta.is_empty() {
             return Part::None;
         }
         let actor = *self.replica.actor();
         let wall_ms = self.history.time_after_all(&actor, wall_ms);
         let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
-        change.write(&mut part);
+        stored_change::write(&change, basis, &mut part);
         author.0 = Some((actor, change.head()));
         self.history.record(Advance::Change(change));
         Part::Changes(part)
+    }
+
+    /// Returns the [basis](crate::types::json::observe::basis) of the delta that the replica has merged last.
+    fn basis_of(&self, delta: &Delta<C>) -> Dots {
+        self.jsons(delta).map(|(ours, theirs)| ours.basis_of(theirs)).unwrap_or_default()
+    }
+
+    /// Returns the stores of the state and of a delta, unless the document is typed.
+    fn jsons<'j>(&'j self, delta: &'j Delta<C>) -> Option<(&'j Json, &'j Json)> {
+        self.state().as_json().zip(delta.touched().as_json())
     }
 
     fn actor_of(&self, author: &Author) -> Result<ActorId, Error<ActorId>> {
@@ -511,8 +526,11 @@ impl<C: Synced> Merged<C> {
                 self.take(Advance::Jump(version), &delta);
                 return Ok(true);
             }
-            change.write(part);
-            self.take(Advance::Change(change), &delta);
+            self.take(Advance::Change(change.clone()), &delta);
+            // Otherwise the device has edited a value that this state no longer has, and the basis would not be its own.
+            let is_current = self.jsons(&delta).is_some_and(|(ours, theirs)| ours.has_values_edited_by(theirs));
+            let basis = if is_current { self.basis_of(&delta) } else { Dots::new() };
+            stored_change::write(&change, &basis, part);
             Ok(false)
         } else if ours.count < change.after.count {
             Err(lacks_earlier())

@@ -38,6 +38,8 @@ pub struct Merge<'m, A> {
     pub(crate) is_own_edit: bool,
     /// At a node: the time of the change that holds the delta.
     pub(crate) change_ms: Option<u64>,
+    /// At a node: the [basis](crate::types::json::observe::basis) that is stored with that change.
+    pub(crate) basis: Option<CausalContext<A>>,
     live: &'m dyn Fn() -> CausalContext<A>,
     gone: OnceCell<CausalContext<A>>,
 }
@@ -79,7 +81,8 @@ pub(crate) struct Version<A> {
     pub(crate) cause: u64,
     /// The dots of the edits that the other side had not seen.
     pub(crate) edits: CausalContext<A>,
-    pub(crate) value: Vec<u8>,
+    /// `None` if the replica has only the edits. They are read after the merge, since insertions have no positions before.
+    pub(crate) value: Option<Vec<u8>>,
 }
 
 /// The dots of a state at one moment.
@@ -123,8 +126,9 @@ pub struct Findings<A: Actor> {
     pub(crate) unshown: CausalContext<A>,
     /// The texts and arrays whose order this repair has restored.
     pub(crate) ordered: Vec<Address<A>>,
-    /// See [`Merge::change_ms`]. It holds for the next delta alone.
+    /// See [`Merge::change_ms`] and [`Merge::basis`]. They hold for the next delta alone.
     pub(crate) change_ms: Option<u64>,
+    pub(crate) basis: Option<CausalContext<A>>,
 }
 
 impl<A: Actor> Default for Findings<A> {
@@ -145,6 +149,7 @@ impl<A: Actor> Default for Findings<A> {
             ordered: Vec::new(),
             unshown: CausalContext::new(),
             change_ms: None,
+            basis: None,
         }
     }
 }
@@ -164,6 +169,7 @@ impl<A: Actor> Findings<A> {
             is_exact: true,
             is_own_edit: true,
             change_ms: None,
+            basis: None,
             live: &|| delta.touched().dots(),
             gone: OnceCell::new(),
         };
@@ -218,18 +224,23 @@ impl<A: Actor> Findings<A> {
         (store, theirs): (&S, &CausalContext<A>),
         [is_named, is_exact]: [bool; 2],
     ) {
-        let (own, live) = (state.context(), &|| store.dots());
-        let change_ms = self.change_ms.take();
+        let merge = Merge {
+            own: state.context(),
+            theirs,
+            is_named,
+            is_exact,
+            is_own_edit: false,
+            change_ms: self.change_ms.take(),
+            basis: self.basis.take(),
+            live: &|| store.dots(),
+            gone: OnceCell::new(),
+        };
         let was_due = self.is_due;
         if !was_due {
             self.journal.trim_if_long();
         }
-        state.observe(
-            store,
-            &Merge { own, theirs, is_named, is_exact, is_own_edit: false, change_ms, live, gone: OnceCell::new() },
-            self,
-        );
-        if self.is_due && !was_due && !own.is_empty() {
+        state.observe(store, &merge, self);
+        if self.is_due && !was_due && !merge.own.is_empty() {
             self.before = Some(Snapshot::of(state));
         }
     }

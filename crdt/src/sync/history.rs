@@ -154,6 +154,11 @@ pub struct Change<A> {
 }
 
 impl<A> Change<A> {
+    /// Returns an edit that follows a head by this time.
+    pub(crate) fn new(actor: A, after: Head, later_ms: u64, delta: Vec<u8>) -> Self {
+        Self { actor, after, later_ms, delta, source: Source::Edit, end_of_run: None, names_removed_keys: false }
+    }
+
     pub(crate) fn head(&self) -> Head {
         self.end_of_run.unwrap_or_else(|| Head {
             count: self.after.count + 1,
@@ -192,15 +197,7 @@ impl<A: ActorBytes> Change<A> {
     }
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            actor: A::read(from)?,
-            after: Head::read(from)?,
-            later_ms: from.varint()?,
-            delta: from.counted()?.to_vec(),
-            source: Source::Edit,
-            end_of_run: None,
-            names_removed_keys: false,
-        })
+        Ok(Self::new(A::read(from)?, Head::read(from)?, from.varint()?, from.counted()?.to_vec()))
     }
 
     /// Writes a change of a series, with its source and the end of its run. It leaves out the actor and the head if it continues the
@@ -228,17 +225,7 @@ impl<A: ActorBytes> Change<A> {
             Self { source, ..Self::read(from)? }
         } else {
             let before = before.ok_or(from.refuse(Reason::NotCanonical))?;
-            let later_ms = from.varint()?;
-            let delta = from.counted()?.to_vec();
-            Self {
-                actor: before.actor.clone(),
-                after: before.head(),
-                later_ms,
-                delta,
-                source,
-                end_of_run: None,
-                names_removed_keys: false,
-            }
+            Self { source, ..Self::new(before.actor.clone(), before.head(), from.varint()?, from.counted()?.to_vec()) }
         };
         if flags & IS_RUN > 0 {
             change.end_of_run = Some(Head::read(from)?);
@@ -307,16 +294,7 @@ impl<A: Actor> History<A> {
     /// Returns an actor's next change.
     pub(crate) fn next(&self, actor: &A, wall_ms: u64, delta: Vec<u8>) -> Change<A> {
         let after = self.version.of(actor);
-        let later_ms = wall_ms.saturating_sub(after.at_ms);
-        Change {
-            actor: actor.clone(),
-            after,
-            later_ms,
-            delta,
-            source: Source::Edit,
-            end_of_run: None,
-            names_removed_keys: false,
-        }
+        Change::new(actor.clone(), after, wall_ms.saturating_sub(after.at_ms), delta)
     }
 
     /// Adds a step, and returns the number of old changes that it has pushed out.

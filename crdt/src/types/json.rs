@@ -20,7 +20,7 @@ mod keyed_records;
 mod memory;
 mod moves;
 mod notes;
-mod observe;
+pub(crate) mod observe;
 mod places;
 mod reinsertions;
 #[cfg(feature = "hub")]

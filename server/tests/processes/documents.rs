@@ -1,6 +1,6 @@
 //! JSON documents through Redis commands.
 
-use crate::support::{Client, Process, dotted, in_memory, stdout_of, three_nodes, until_synced};
+use crate::support::{Client, Process, Restartable, dotted, in_memory, stdout_of, three_nodes, until_synced};
 
 /// Runs lines of `command => reply`. Words end at spaces, and an expected reply that ends in `..` is a prefix.
 fn check(client: &mut Client, script: &str) {
@@ -170,6 +170,31 @@ fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
         DOT.GET d PATH who => context nil siblings value "ann" path $.who
     "#;
     check(&mut c.client(), script);
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn edit_of_a_record_that_another_node_has_moved_or_replaced_is_told_apart_after_a_restart() {
+    let mut cluster = Restartable::start(&[]);
+    let (mut left, mut right) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    for key in ["moved", "replaced"] {
+        check(&mut left, &format!(r#"DOT.WITH W 3 JSON.SET {key} $ {{"a":{{"id":1}},"done":[]}} => OK"#));
+    }
+    left.run("DOT.FAULT CUT a");
+    left.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    right.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+    check(&mut right, r#"JSON.SET moved $ {"done":[{"id":1}]} => OK"#);
+    check(&mut right, r#"JSON.SET replaced $.a {"id":2} => OK"#);
+    // The edits are later by the clock too.
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    check(&mut left, "JSON.SET moved $.a.paid true => OK\nJSON.SET replaced $.a.paid true => OK");
+    left.run("DOT.FAULT HEAL");
+    until_synced(&cluster.nodes.each_ref());
+    cluster.restart(0);
+    for node in &cluster.nodes {
+        check(&mut node.client(), r#"JSON.GET moved => {"done":[{"id":1,"paid":true}]}"#);
+        check(&mut node.client(), "DOT.CONFLICTS 0 COUNT 1000 => 0 replaced");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::kernel::renaming::{Derivation, FIRST_DEFAULT, from_counter};
 use crate::kernel::repair::{Address, Link, Version};
-use crate::types::json::moves::graph::Moves;
+use crate::types::json::moves::graph::{Moves, overlaps};
 use crate::types::json::moves::lost::Wanted;
 use crate::types::json::notes::conflicts::ConflictNote;
 use crate::types::json::notes::{Kind, Note};
@@ -351,6 +351,21 @@ impl<A: Actor> Json<A> {
         }
     }
 
+    /// Like [`Self::value_with`], without the members and elements that have none of the edits.
+    fn value_of_edits(&self, edits: &CausalContext<A>) -> Value {
+        let is_edited = |place: &Self| overlaps(&place.dots(), edits);
+        if overlaps(&self.atom_dots(), edits) {
+            self.value_with(edits)
+        } else if self.is_object() {
+            let edited = self.members().filter(|(_, member)| is_edited(member));
+            edited.map(|(key, member)| (key.clone(), member.value_of_edits(edits))).collect()
+        } else if self.is_array() {
+            self.elements().filter(|element| is_edited(element)).map(|element| element.value_of_edits(edits)).collect()
+        } else {
+            self.to_value()
+        }
+    }
+
     /// Returns those of the dots that are edits of values inside: no defaults, and no bookkeeping.
     pub(super) fn edits_among(&self, dots: &CausalContext<A>) -> CausalContext<A> {
         let mut edits = dots.minus(&from_counter(dots, FIRST_DEFAULT));
@@ -637,32 +652,26 @@ impl<A: Actor> Edit<'_, Json<A>> {
     pub(super) fn list_version(&mut self, version: &Version<A>) -> Result<bool, Error<A>> {
         let Some(place) = self.base.and_then(|root| root.place_at(&version.address)) else { return Ok(false) };
         let edits = version.edits.intersection(&place.dots());
+        let value =
+            version.value.clone().unwrap_or_else(|| listed(place.value_of_edits(&edits), Value::Array(Vec::new())));
         let is_known = |kind: Kind| {
             place.conflict_notes(kind).iter().any(|(_, note)| {
                 note.cause == version.cause
                     && note.edits.covers(&edits)
-                    && (kind == Kind::Resolved || note.value.len() >= version.value.len())
+                    && (kind == Kind::Resolved || note.value.len() >= value.len())
             })
         };
         let is_here = place.shows() && place.dots().contains(&version.witness);
         let is_moot = if version.edits.is_empty() { !is_here } else { edits.is_empty() };
         let shows_as_it_was = || {
             self.base.and_then(|root| root.path_of(&version.address)).is_some()
-                && place.to_listed(&CausalContext::new()) == version.value
+                && place.to_listed(&CausalContext::new()) == value
         };
         if is_moot || shows_as_it_was() || is_known(Kind::Listed) || is_known(Kind::Resolved) {
             return Ok(false);
         }
         let Some(Note { id, at, .. }) = self.new_note(Kind::Listed)? else { return Ok(false) };
-        let note = ConflictNote {
-            id,
-            at,
-            cause: version.cause,
-            edits,
-            is_erased: false,
-            value: version.value.clone(),
-            agrees: false,
-        };
+        let note = ConflictNote { id, at, cause: version.cause, edits, is_erased: false, value, agrees: false };
         let note = note.into_note(Kind::Listed);
         self.at_address(&version.address, &mut |place| place.put_note(&note)).map(|()| true)
     }

@@ -2,15 +2,16 @@
 //!
 //! After the merge, a dot that was removed looks like one that a move has taken, and a concurrent edit looks like a later one.
 //! Before it, a replica that lacks a note knows that all it has is earlier than that note or concurrent with it. The author
-//! of an edit is always such a replica.
+//! of an edit is always such a replica. A node may forget what it has observed, so it stores a [basis] with each change.
 
+pub(crate) mod basis;
 mod elements;
 mod members;
 
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use causal::{Actor, CausalContext, Dot, Hlc};
+use causal::{Actor, CausalContext, Dot};
 
 use crate::DotStore as _;
 use crate::kernel::repair::{Address, Findings, Link, Merge, Version};
@@ -22,7 +23,6 @@ use crate::types::json::moves::graph::overlaps;
 use crate::types::json::moves::notes::Departure;
 use crate::types::json::notes::Kind;
 use crate::types::json::notes::conflicts::REMOVAL;
-use crate::types::json::notes::sets::Guess;
 use crate::types::json::observe::elements::Element;
 use crate::types::json::places::is_member;
 use crate::types::json::rewrites::Rewrite;
@@ -91,6 +91,8 @@ struct Scope {
     is_away: bool,
     /// The state has a move from it.
     is_source: bool,
+    /// The delta's edits of it must follow such a move.
+    is_following: bool,
     /// The delta removes it as an element.
     is_being_removed: bool,
     /// The depth of the outermost element whose contents the state has dropped with its removal.
@@ -169,6 +171,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             self.their_moves(ours, theirs, scope);
             scope.is_away |= is_moved && !self.stays_at_member(ours);
             self.their_sets(ours, theirs, scope);
+            scope.is_following |= self.edit_of_moved_member(ours, theirs);
             self.our_notes(ours, theirs, scope);
             if !scope.is_away {
                 self.replaced_text(ours, theirs);
@@ -214,9 +217,12 @@ impl<'o, A: Actor> Observer<'o, A> {
 
     /// Notes the value at the current place as this replica has it.
     pub(super) fn list(&mut self, value: &Json<A>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
+        self.list_version(Some(value.to_listed(&edits)), cause, edits);
+    }
+
+    fn list_version(&mut self, value: Option<Vec<u8>>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
         let Some(witness) = edits.dots().next().or_else(|| Some(cause?.0.clone())) else { return };
         let cause = cause.map_or(REMOVAL, |(_, key)| key);
-        let value = value.to_listed(&edits);
         self.findings.versions.push(Version { address: self.address.clone(), witness, cause, edits, value });
         self.findings.is_due = true;
     }
@@ -266,7 +272,8 @@ impl<'o, A: Actor> Observer<'o, A> {
         let dead = |dots: &CausalContext<A>| dots.intersection(own).minus(live());
         for (_, note) in theirs.notes(&[Kind::Kept]).into_iter().filter(|(dot, _)| !own.contains(dot)) {
             let rewrite = Rewrite::of(note);
-            if dead(&rewrite.void_without).is_empty() {
+            // After a move, this state may never have had those dots under their new names.
+            if live().covers(&rewrite.void_without) {
                 self.note_if_erased(dead(&rewrite.replaced), scope);
             }
         }
@@ -321,30 +328,18 @@ impl<'o, A: Actor> Observer<'o, A> {
         for (_, note) in ours.departures().iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
             copied.union(&note.taken);
         }
-        for (dot, guess) in ours.guesses().iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
-            self.edit_before_guess(theirs, dot, guess);
+        if !scope.is_following {
+            self.edit_of_replaced_value(ours, theirs);
         }
         for (_, note) in ours.notes(&[Kind::Kept]).into_iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
             let rewrite = Rewrite::of(note);
             if overlaps(&rewrite.replaced, merge.theirs) && !overlaps(&rewrite.void_without, merge.gone()) {
-                copied.union(&rewrite.replaced);
+                // Those that are live beside the note have followed a move, and a repair erases them for the rewrite.
+                copied.union(&rewrite.replaced.minus(&ours.dots()));
             }
         }
         if overlaps(&copied, merge.theirs) {
             self.gone.union(&copied.intersection(merge.gone()).minus(self.delta.carried()));
-        }
-    }
-
-    /// Lists an edit that has not seen a guess at its place. Releases without repairs need that.
-    fn edit_before_guess(&mut self, theirs: &Json<A>, dot: &Dot<A>, guess: &Guess<A>) {
-        // An edit that has seen the guess has a later time. An undo restores old timestamps, so its change's counts too.
-        let is_earlier = self.merge.change_ms.is_some_and(|change_ms| change_ms <= guess.at.millis())
-            && (Hlc(1)..guess.at).contains(&theirs.latest());
-        if is_earlier && theirs.note_kinds().next().is_none() {
-            let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
-            if !edits.is_empty() {
-                self.list(theirs, Some((dot, guess.key)), edits);
-            }
         }
     }
 

@@ -123,8 +123,8 @@ impl World for Nodes {
     }
 }
 
-/// Runs no seeds beyond `runs` at any scale, because a few in a thousand of the later ones fail. In most of those, a node merges
-/// an edit after a move or a set that it had not seen, and cannot tell: see "Edits at two nodes" in docs/reference/documents.md.
+/// Runs no seeds beyond `runs` at any scale, because about one in a thousand of the later ones fails: see "Three writers and more" in
+/// docs/reference/documents.md.
 fn check(edits: Edits, runs: u64) {
     for seed in seeds::range(runs).take(runs as usize) {
         Model::new(seed, edits).run(&mut Nodes::new(seed));
@@ -133,21 +133,21 @@ fn check(edits: Edits, runs: u64) {
 
 #[test]
 fn every_edit_through_two_nodes_shows_or_was_replaced_or_is_listed() {
-    check(Edits::All, 224);
+    check(Edits::All, 400);
 }
 
 #[test]
 fn edits_through_two_nodes_leave_no_fragment() {
-    check(Edits::Keyed, 110);
+    check(Edits::Keyed, 200);
 }
 
 #[test]
 #[ignore = "long: many steps"]
 fn rare_runs_that_once_failed_hold() {
-    for seed in [251, 562, 655, 796, 1036] {
+    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472] {
         Model::new(seed, Edits::All).run(&mut Nodes::new(seed));
     }
-    for seed in [224, 245, 293, 990, 1002, 1192] {
+    for seed in [224, 245, 293, 327, 517, 520, 975, 990, 1002, 1186, 1192, 1910] {
         Model::new(seed, Edits::Keyed).run(&mut Nodes::new(seed));
     }
 }
@@ -223,4 +223,71 @@ fn record_that_is_removed_while_it_moves_to_a_member_keeps_an_element_that_had_m
     world.edit(one, &moving("a", "pinned"));
     world.edit(0, &Step::Remove(path("a")));
     assert_eq!(settled(&mut world).value["pinned"], json!({"id": 1, "kids": [{"id": 2, "count": 1}]}));
+}
+
+/// Returns the view after one node has made some edits, and the other has then marked `a` as paid. Neither remembers the order in which it
+/// has merged them.
+fn paid_after(steps: &[Step], has_snapshot: bool) -> View {
+    let mut world = sharing(&json!({"a": {"id": 1, "title": "tea"}, "b": {"id": 2}, "list": []}));
+    let [one, other] = BACKENDS;
+    steps.iter().for_each(|step| world.edit(other, step));
+    if has_snapshot {
+        world.store_snapshot(1);
+    }
+    world.edit(one, &Step::Set(path("a.paid"), true.into()));
+    world.exchange();
+    let at_once = world.read(other);
+    (0..2).for_each(|node| world.restart(node));
+    let view = settled(&mut world);
+    assert_eq!((&at_once.value, at_once.conflicts.len()), (&view.value, view.conflicts.len()));
+    view
+}
+
+#[test]
+fn later_edit_follows_its_record_although_its_node_restarts() {
+    let refill = Step::Set(path("a"), json!({"id": 3}));
+    for steps in [
+        vec![moving("a", "list.0")],
+        vec![moving("a", "list.0"), refill],
+        vec![moving("a", "list.0"), moving("b", "a")],
+    ] {
+        for has_snapshot in [false, true] {
+            let view = paid_after(&steps, has_snapshot);
+            assert_eq!(view.value["list"], json!([{"id": 1, "title": "tea", "paid": true}]), "{steps:?}");
+            assert!(view.value["a"]["paid"].is_null() && view.conflicts.is_empty(), "{steps:?}: {view:?}");
+        }
+    }
+}
+
+#[test]
+fn later_edit_of_a_replaced_record_is_listed_although_its_node_restarts() {
+    let other = Step::Set(path("a"), json!({"id": 3}));
+    for steps in [
+        vec![other.clone()],
+        vec![moving("b", "a")],
+        vec![Step::Remove(path("a")), other.clone()],
+        vec![other.clone(), moving("a", "list.0")],
+        vec![other, moving("a", "list.0"), Step::Set(path("a"), json!({"id": 4}))],
+    ] {
+        for has_snapshot in [false, true] {
+            let view = paid_after(&steps, has_snapshot);
+            let lists_edit = view.conflicts.iter().flat_map(|(.., values)| values).any(|value| value["paid"] == true);
+            assert!(lists_edit && view.value["list"][0]["paid"].is_null(), "{steps:?}: {view:?}");
+        }
+    }
+}
+
+#[test]
+fn edit_that_has_seen_the_other_record_is_no_conflict() {
+    for step in [Step::Set(path("a"), json!({"id": 2})), moving("b", "a")] {
+        let mut world = sharing(&json!({"a": {"id": 1}, "b": {"id": 2}}));
+        let [one, other] = BACKENDS;
+        world.edit(other, &step);
+        world.exchange();
+        world.edit(one, &Step::Set(path("a.paid"), true.into()));
+        world.exchange();
+        (0..2).for_each(|node| world.restart(node));
+        let view = settled(&mut world);
+        assert_eq!((&view.value["a"], view.conflicts.len()), (&json!({"id": 2, "paid": true}), 0));
+    }
 }

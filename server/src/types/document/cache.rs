@@ -331,7 +331,10 @@ impl OpenDocument<'_> {
         self.digest = STALE_DIGEST;
         let lives = self.document.hub.import(bytes).map_err(|_| None)?;
         self.adopt(&lives);
-        Ok(self.write(false, keys, |_, _, _| Ok(Part::Snapshot))?.map_err(failure)?)
+        let stored = self.write(false, keys, |it, author, keys| {
+            it.hub.repair(author, keys.now_ms()).map(|_| Part::Snapshot).map_err(failure)
+        });
+        Ok(stored?.map_err(failure)?)
     }
 
     /// Adds lives, and returns whether any is new. A snapshot must then be stored.

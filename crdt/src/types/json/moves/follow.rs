@@ -116,6 +116,7 @@ impl<A: Actor> Moves<'_, A> {
         }
         // A member may have got another value since, so only what is known to belong to this one follows.
         let mut own = self.in_taken_elements(it, source);
+        own.union(&self.late_followers(it, source));
         for (id, dots) in &findings.unseen {
             if id == it.id() {
                 own.union(dots);
@@ -128,6 +129,20 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         if own.is_empty() { own } else { source.cargo().intersection(&own) }
+    }
+
+    /// Returns the dots that have followed a move's value to its source, if any are there. Their repair had not seen it move on.
+    fn late_followers(&self, it: &Move<A>, source: &Json<A>) -> Dots<A> {
+        let mut dots = Dots::new();
+        if from_counter(&source.cargo(), FIRST_DERIVED).is_empty() {
+            return dots;
+        }
+        for earlier in self.all.iter().filter(|earlier| self.destination(earlier.id()) == Some(&it.source)) {
+            if overlaps(&it.note.taken, &self.trace(earlier, &earlier.note.taken)) {
+                dots.union(&self.trace(earlier, &earlier.carried));
+            }
+        }
+        dots
     }
 
     /// Returns the dots at the source of a move that are in the elements which it has taken.

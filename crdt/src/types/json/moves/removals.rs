@@ -76,6 +76,12 @@ impl<A: Actor> Edit<'_, Json<A>> {
         if let Some(place) = place {
             whole.absorb(place);
         }
+        // A set of words may have followed a move without its erasures.
+        whole.contents.each_open_place(&mut |_, text, _| {
+            for (_, set) in text.replacements() {
+                whole.omitted.union(&set.removed);
+            }
+        });
         let erased = whole.contents.part(&whole.omitted);
         let change = self.apart(&whole.contents, &mut |element| element.erase(&erased))?;
         change.apply_to(&mut whole.contents);
