@@ -61,6 +61,7 @@ impl Collection {
         (to, target): (&[u8], Option<Namespace>),
         keys: &mut Keys<'_, '_>,
     ) -> Result<(), Failure> {
+        keys.expect_records(2 * self.cells)?;
         let source = keys.select(target);
         let copied = self.copy_cells((from, source), to, keys);
         keys.select(source);
@@ -81,9 +82,8 @@ impl Collection {
             }
             keys.put_all_new(to, self.kind, page.iter())?;
         }
-        if self.kind == CellKind::Score && self.cells >= MIN_INDEXED_SCORES {
-            // It builds the rank index, as adding the members one by one would.
-            keys.places(to, CellKind::Score)?;
+        if self.kind == CellKind::Score {
+            index_if_large(to, self.cells, keys)?;
         }
         self.deadline_ms.map_or(Ok(()), |deadline_ms| set_deadline(keys, to, deadline_ms))
     }
@@ -107,6 +107,14 @@ impl Collection {
         keys.select(selected);
         walked.map(|()| page)
     }
+}
+
+/// Builds the rank index of a new sorted set with so many members, as adding them one by one would.
+pub(super) fn index_if_large(key: &[u8], members: u64, keys: &Keys<'_, '_>) -> Result<(), Failure> {
+    if members >= MIN_INDEXED_SCORES {
+        keys.places(key, CellKind::Score)?;
+    }
+    Ok(())
 }
 
 /// Gives the elements of a list positions after `last`, each with the dot that it is about to get.

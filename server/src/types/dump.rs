@@ -13,6 +13,7 @@ use crate::pipeline::Host;
 use crate::pipeline::group::call::Conditions;
 use crate::pipeline::group::dump::{Contents, Dump};
 use crate::pipeline::limits::{check_cells_of, check_value};
+use crate::types::collection;
 use crate::types::document;
 use crate::types::document::limits::{check_document, parse_json};
 use crate::types::sketch::additions::merged_for_copy;
@@ -104,7 +105,21 @@ impl Dump {
     pub fn restore(&self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         // Also removes the notes of a key that no longer exists.
         make_way(key, keys)?;
-        self.add_to(key, keys)
+        // Names in ascending order are distinct, as those of a stored result are. So they need no lookups.
+        match (&self.contents, self.deadline_ms) {
+            (Contents::Set(members), None) if !members.is_empty() && members.is_sorted_by(|one, next| one < next) => {
+                keys.put_all_new(key, CellKind::Member, members.iter().map(|member| (&member.0[..], &[][..])))
+            }
+            (Contents::Sorted(members), None)
+                if !members.is_empty() && members.is_sorted_by(|one, next| one.0 < next.0) =>
+            {
+                let scores: Vec<DoubleText> = members.iter().map(|(_, score)| DoubleText::new(score + 0.0)).collect();
+                let cells = members.iter().zip(&scores).map(|((member, _), score)| (&member.0[..], score.as_bytes()));
+                keys.put_all_new(key, CellKind::Score, cells)?;
+                collection::index_if_large(key, members.len() as u64, keys)
+            }
+            _ => self.add_to(key, keys),
+        }
     }
 
     /// Writes its cells, and leaves the key's others alone.

@@ -95,7 +95,8 @@ pub(crate) fn scan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Host>, of
     let style = PageFormat { pattern, with_values };
     read_first(via, node, arguments.get(1), Exposure::Values, read(name.map(ByteString), count), move |found, node| {
         let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
-        let may_be_small = cursor == 0 && is_small(&page, of);
+        let has_few = found.counts.of(of.kind()) <= max_small_items(&page, of) as u64;
+        let may_be_small = cursor == 0 && has_few && is_small(&page, of);
         let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {
             return style.reply(if may_be_small { in_redis_order(page, of) } else { page }, 0).into();
         };

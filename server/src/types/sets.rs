@@ -1,6 +1,6 @@
 //! Set commands. Each member is a cell, and an add wins over a concurrent removal.
 
-mod in_call;
+pub(super) mod in_call;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -343,7 +343,7 @@ fn read_combined(
 ) -> Step {
     match via {
         Via::Session(session) => combine(sources, op, None, session, node, move |members, _| reply(members).into()),
-        Via::Call(call) => call.run(node, &|keys| in_call::combine(keys, sources, op, &reply)),
+        Via::Call(call) => call.run(node, &|keys| in_call::combine(keys, sources, &[CellKind::Member], op, &reply)),
     }
 }
 

@@ -163,7 +163,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff)
         .takes("numkeys key .. [WITHSCORES]")
         .route(Route::VALUES.rounds(Rounds::SizesFirst)),
-    combining("ZINTERCARD", "Returns the size of an intersection.", algebra::zintercard)
+    on_keys("ZINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection.", algebra::zintercard)
         .takes("numkeys key .. [LIMIT count]")
         .route(Route::VALUES.rounds(Rounds::SizesFirst)),
     storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets.", zunionstore)

@@ -4,6 +4,7 @@
 //! index is built on first use, and kept in memory and up to date while it is in use. It is only a cache: when in doubt
 //! it is dropped and rebuilt from the cells.
 
+mod block;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crdt::reading;
 
 use crate::id::Cell;
 use crate::model::place::CellKind;
+use crate::partition::indexes::ranks::block::Block;
 
 /// Indexes of fewer cells are built on demand and not cached.
 const MIN_CACHED_CELLS: usize = 8;
@@ -28,10 +30,8 @@ pub(in crate::partition) const EAGER_INDEX_SCORES: u64 = 4_096;
 const MAX_CACHED_BYTES: usize = 256 * 1024 * 1024;
 /// An unused index is dropped after this many one-second rounds.
 const MAX_IDLE_ROUNDS: u32 = 60;
-/// A block with more cells is split.
-const BLOCK_CELLS: usize = 256;
 /// The memory of an indexed cell, excluding its name.
-const ENTRY_BYTES: usize = 48;
+const ENTRY_BYTES: usize = 16;
 
 /// A score as bits that sort like the score. Cells of other kinds all have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,8 +46,13 @@ impl ScoreBits {
         Self(if bits & Self::SIGN == 0 { bits | Self::SIGN } else { !bits })
     }
 
+    /// Returns the score, or 0 for a cell of another kind.
     fn score(self) -> f64 {
-        f64::from_bits(if self.0 & Self::SIGN == 0 { !self.0 } else { self.0 ^ Self::SIGN })
+        match self.0 {
+            0 => 0.0,
+            bits if bits & Self::SIGN == 0 => f64::from_bits(!bits),
+            bits => f64::from_bits(bits ^ Self::SIGN),
+        }
     }
 }
 
@@ -85,67 +90,49 @@ impl SortKey {
     }
 }
 
-/// An entry of the index.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct RankEntry {
-    score: ScoreBits,
-    name: Box<[u8]>,
-}
-
-impl RankEntry {
-    fn key(&self) -> (ScoreBits, &[u8]) {
-        (self.score, &self.name)
-    }
-
-    fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.name.len()
-    }
-
-    fn name_and_score(&self) -> (&[u8], f64) {
-        let score = if self.score == ScoreBits::default() { 0.0 } else { self.score.score() };
-        (&self.name, score)
-    }
-}
-
 /// The cells of one kind of a key, in order: by score, and then by name. A lookup takes O(log cells).
 #[derive(Debug, Default)]
 pub(in crate::partition) struct RankIndex {
     /// No block is empty.
-    blocks: Vec<Vec<RankEntry>>,
+    blocks: Vec<Block>,
     /// The rank that follows each block. A change adds to those after it, which is one vector instruction for several hundred cells.
     ends: Vec<u32>,
     bytes: usize,
 }
 
 impl RankIndex {
-    fn of(mut cells: Vec<RankEntry>) -> Self {
-        cells.sort_unstable();
-        let bytes = cells.iter().map(RankEntry::bytes).sum();
-        let mut blocks = Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1);
-        let mut ends = Vec::new();
-        let mut cells = cells.into_iter();
-        loop {
-            // Half full, to leave room for inserts.
-            let block: Vec<RankEntry> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
-            if block.is_empty() {
-                return Self { blocks, ends, bytes };
-            }
-            ends.push(ends.last().unwrap_or(&0) + block.len() as u32);
-            blocks.push(block);
+    fn of(IndexBuilder { mut cells, names, .. }: IndexBuilder) -> Self {
+        let name = |range: &Range<usize>| &names[range.clone()];
+        cells.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| name(&one.1).cmp(name(&other.1))));
+        let mut index = Self { bytes: cells.len() * ENTRY_BYTES + names.len(), ..Self::default() };
+        let mut rest = &cells[..];
+        while !rest.is_empty() {
+            let block = Block::half_full(rest.iter().map(|(score, range)| (*score, name(range))));
+            rest = &rest[block.len()..];
+            index.ends.push((cells.len() - rest.len()) as u32);
+            index.blocks.push(block);
         }
+        index
     }
 
     pub(in crate::partition) fn len(&self) -> u64 {
         self.before_block(self.blocks.len())
     }
 
+    /// Returns the block and the position there of the first cell for which the predicate is false. It must be false for all later ones
+    /// too. After the last cell that is the end of the last block.
+    fn position(&self, predicate: impl Fn(&Block, usize) -> bool) -> (usize, usize) {
+        let Some((_, earlier)) = self.blocks.split_last() else { return (0, 0) };
+        let at = earlier.partition_point(|block| predicate(block, block.len() - 1));
+        (at, self.blocks[at].partition_point(predicate))
+    }
+
     /// Returns the block that has or would have a cell, and its position there.
-    fn find(&self, key: (ScoreBits, &[u8])) -> (usize, Result<usize, usize>) {
-        let at = self.blocks.partition_point(|block| block.last().is_some_and(|last| last.key() < key));
-        match self.blocks.get(at) {
-            Some(block) => (at, block.binary_search_by(|entry| entry.key().cmp(&key))),
-            None => (at, Err(0)),
-        }
+    fn find(&self, score: ScoreBits, name: &[u8]) -> (usize, Result<usize, usize>) {
+        let compare = |block: &Block, at: usize| block.score(at).cmp(&score).then_with(|| block.name(at).cmp(name));
+        let (at, offset) = self.position(|block, offset| compare(block, offset).is_lt());
+        let is_there = self.blocks.get(at).is_some_and(|block| offset < block.len() && compare(block, offset).is_eq());
+        (at, if is_there { Ok(offset) } else { Err(offset) })
     }
 
     fn before_block(&self, at: usize) -> u64 {
@@ -153,35 +140,26 @@ impl RankIndex {
     }
 
     fn insert(&mut self, score: ScoreBits, name: &[u8]) {
-        let (at, offset) = self.find((score, name));
-        let Err(offset) = offset else { return };
-        let entry = RankEntry { score, name: name.into() };
-        self.bytes += entry.bytes();
-        // A cell after all others goes at the end of the last block.
-        let (at, offset) = match self.blocks.len() {
-            0 => {
-                self.blocks.push(Vec::new());
-                self.ends.push(0);
-                (0, 0)
-            }
-            blocks if at == blocks => (at - 1, self.blocks[at - 1].len()),
-            _ => (at, offset),
-        };
-        let block = &mut self.blocks[at];
-        block.insert(offset, entry);
+        let (at, Err(offset)) = self.find(score, name) else { return };
+        if self.blocks.is_empty() {
+            self.blocks.push(Block::default());
+            self.ends.push(0);
+        }
+        self.bytes += ENTRY_BYTES + name.len();
+        self.blocks[at].insert(offset, score, name);
         self.ends[at..].iter_mut().for_each(|end| *end += 1);
-        if block.len() > BLOCK_CELLS {
-            let tail = block.split_off(BLOCK_CELLS / 2);
+        if let Some(tail) = self.blocks[at].split_if_full() {
             self.ends.insert(at, self.ends[at] - tail.len() as u32);
             self.blocks.insert(at + 1, tail);
         }
     }
 
     fn remove(&mut self, score: ScoreBits, name: &[u8]) {
-        let (at, Ok(offset)) = self.find((score, name)) else { return };
-        self.bytes -= self.blocks[at].remove(offset).bytes();
+        let (at, Ok(offset)) = self.find(score, name) else { return };
+        self.bytes -= ENTRY_BYTES + name.len();
+        self.blocks[at].remove(offset);
         self.ends[at..].iter_mut().for_each(|end| *end -= 1);
-        if self.blocks[at].is_empty() {
+        if self.blocks[at].len() == 0 {
             self.blocks.remove(at);
             self.ends.remove(at);
         }
@@ -203,7 +181,7 @@ impl RankIndex {
 
     /// Returns the rank of a cell, if it is indexed.
     pub(in crate::partition) fn rank(&self, score: Score, name: &[u8]) -> Option<u64> {
-        let (at, offset) = self.find((score.0, name));
+        let (at, offset) = self.find(score.0, name);
         Some(self.before_block(at) + offset.ok()? as u64)
     }
 
@@ -213,43 +191,41 @@ impl RankIndex {
         least: Bound<&[u8]>,
         greatest: Bound<&[u8]>,
     ) -> Option<Range<u64>> {
-        let last = self.blocks.last().and_then(|block| block.last());
-        let (Some(first), Some(last)) = (self.blocks.first().and_then(|block| block.first()), last) else {
-            return Some(0..0);
-        };
-        if first.score != last.score {
+        let (Some(first), Some(last)) = (self.blocks.first(), self.blocks.last()) else { return Some(0..0) };
+        if first.score(0) != last.score(last.len() - 1) {
             return None;
         }
-        Some(self.range((least, greatest), |entry, name| (*entry.name).cmp(name)))
+        Some(self.range((least, greatest), |block, at, name| block.name(at).cmp(name)))
     }
 
-    /// Returns the first rank at which the predicate is false. It must be false for all later ranks too.
-    fn partition_point(&self, predicate: impl Fn(&RankEntry) -> bool) -> u64 {
-        let at = self.blocks.partition_point(|block| block.last().is_some_and(&predicate));
-        let within = self.blocks.get(at).map_or(0, |block| block.partition_point(&predicate));
-        self.before_block(at) + within as u64
+    /// Like [`Self::position`], as a rank.
+    fn partition_point(&self, predicate: impl Fn(&Block, usize) -> bool) -> u64 {
+        let (at, offset) = self.position(predicate);
+        self.before_block(at) + offset as u64
     }
 
     /// Returns the ranks of the cells with scores in this range.
     pub(in crate::partition) fn ranks_by_score(&self, least: Bound<f64>, greatest: Bound<f64>) -> Range<u64> {
-        self.range((least.map(ScoreBits::of), greatest.map(ScoreBits::of)), |entry, score| entry.score.cmp(score))
+        self.range((least.map(ScoreBits::of), greatest.map(ScoreBits::of)), |block, at, score| {
+            block.score(at).cmp(score)
+        })
     }
 
     /// Returns the ranks between two bounds, under the given comparison.
     fn range<T>(
         &self,
         (least, greatest): (Bound<T>, Bound<T>),
-        compare: impl Fn(&RankEntry, &T) -> std::cmp::Ordering,
+        compare: impl Fn(&Block, usize, &T) -> std::cmp::Ordering,
     ) -> Range<u64> {
         let from = match &least {
             Bound::Unbounded => 0,
-            Bound::Included(least) => self.partition_point(|entry| compare(entry, least).is_lt()),
-            Bound::Excluded(least) => self.partition_point(|entry| compare(entry, least).is_le()),
+            Bound::Included(least) => self.partition_point(|block, at| compare(block, at, least).is_lt()),
+            Bound::Excluded(least) => self.partition_point(|block, at| compare(block, at, least).is_le()),
         };
         let to = match &greatest {
             Bound::Unbounded => self.len(),
-            Bound::Included(greatest) => self.partition_point(|entry| compare(entry, greatest).is_le()),
-            Bound::Excluded(greatest) => self.partition_point(|entry| compare(entry, greatest).is_lt()),
+            Bound::Included(greatest) => self.partition_point(|block, at| compare(block, at, greatest).is_le()),
+            Bound::Excluded(greatest) => self.partition_point(|block, at| compare(block, at, greatest).is_lt()),
         };
         from..to.max(from)
     }
@@ -262,10 +238,12 @@ impl RankIndex {
     /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + results).
     pub(in crate::partition) fn at(&self, ranks: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
         let first = self.ends.partition_point(|end| u64::from(*end) <= ranks.start);
-        let skip = ranks.start - self.before_block(first);
-        let from = self.blocks[first..].iter().flatten().skip(usize::try_from(skip).unwrap_or(usize::MAX));
-        let wanted = usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX);
-        from.take(wanted).map(RankEntry::name_and_score)
+        let mut skip = ranks.start - self.before_block(first);
+        let from = self.blocks[first..].iter().flat_map(move |block| {
+            let offsets = std::mem::take(&mut skip) as usize..block.len();
+            offsets.map(|at| (block.name(at), block.score(at).score()))
+        });
+        from.take(usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX))
     }
 }
 
@@ -273,19 +251,22 @@ impl RankIndex {
 #[derive(Debug)]
 pub(in crate::partition) struct IndexBuilder {
     kind: CellKind,
-    cells: Vec<RankEntry>,
+    /// Each with its place in `names`.
+    cells: Vec<(ScoreBits, Range<usize>)>,
+    names: Vec<u8>,
 }
 
 impl IndexBuilder {
     pub(in crate::partition) fn new(kind: CellKind) -> Self {
-        Self { kind, cells: Vec::new() }
+        Self { kind, cells: Vec::new(), names: Vec::new() }
     }
 
     /// Adds a present cell, with its winning value.
     pub(in crate::partition) fn add(&mut self, name: &[u8], value: &[u8]) {
         let sort_key = if self.kind == CellKind::Score { SortKey::of_score(value) } else { SortKey::BY_NAME };
         if let SortKey::At(Score(score)) = sort_key {
-            self.cells.push(RankEntry { score, name: name.into() });
+            self.cells.push((score, self.names.len()..self.names.len() + name.len()));
+            self.names.extend_from_slice(name);
         }
     }
 }
@@ -367,7 +348,8 @@ impl RankIndexes {
         builder: IndexBuilder,
         then: impl FnOnce(&mut RankIndex) -> R,
     ) -> R {
-        let mut index = RankIndex::of(builder.cells);
+        let kind = builder.kind;
+        let mut index = RankIndex::of(builder);
         let result = then(&mut index);
         let taken = self.memory_budget.0.load(Ordering::Relaxed);
         let limit_bytes = if index.len() < SMALL_CELLS { SMALL_CACHED_BYTES } else { MAX_CACHED_BYTES };
@@ -376,14 +358,14 @@ impl RankIndexes {
             self.indexes_by_key
                 .entry(key.to_vec())
                 .or_default()
-                .insert(builder.kind, CachedIndex { index, idle_rounds: 0, changed_in: self.transaction });
+                .insert(kind, CachedIndex { index, idle_rounds: 0, changed_in: self.transaction });
             // The index may include uncommitted changes of this event.
             self.has_changes = true;
             if let Some(trial) = &mut self.trial {
-                trial.note_built(key, builder.kind);
+                trial.note_built(key, kind);
             }
         } else {
-            self.last_uncached_index = Some((key.to_vec(), builder.kind, index));
+            self.last_uncached_index = Some((key.to_vec(), kind, index));
         }
         result
     }
@@ -481,7 +463,7 @@ mod tests {
 
     use quickcheck::quickcheck;
 
-    use super::{RankEntry, RankIndex, Score, ScoreBits};
+    use super::{CellKind, IndexBuilder, RankIndex, Score, ScoreBits};
 
     #[test]
     fn score_bits_sort_like_their_scores_and_round_trip() {
@@ -496,10 +478,11 @@ mod tests {
     quickcheck! {
         /// The model is a `BTreeSet`, in which ranks are counted.
         fn ranks_match_a_sorted_set_after_random_edits(begin: Vec<(i8, u8)>, changes: Vec<(bool, i8, u8)>) -> bool {
-            let cell = |score: i8, name: u8| (ScoreBits::of(f64::from(score)), vec![name]);
+            let cell = |score: i8, name: u8| (ScoreBits::of(f64::from(score)), vec![name; usize::from(name) * 4]);
             let mut model: BTreeSet<_> = begin.iter().map(|(score, name)| cell(*score, *name)).collect();
-            let begin = model.iter().map(|(weight, name)| RankEntry { score: *weight, name: name.clone().into() });
-            let mut order = RankIndex::of(begin.collect());
+            let mut builder = IndexBuilder::new(CellKind::Score);
+            model.iter().rev().for_each(|(weight, name)| builder.add(name, weight.score().to_string().as_bytes()));
+            let mut order = RankIndex::of(builder);
             for (is_insert, score, name) in changes {
                 let (weight, name) = cell(score, name);
                 if is_insert {
@@ -527,7 +510,7 @@ mod tests {
                 closed.end - closed.start == count(&|score| score >= least && score <= greatest)
                     && open.end - open.start == count(&|score| score > least && score < greatest)
             });
-            all == expected && order.bytes == bytes && places && ranges && order.blocks.iter().all(|block| !block.is_empty())
+            all == expected && order.bytes == bytes && places && ranges && order.blocks.iter().all(|block| block.len() > 0)
         }
     }
 
@@ -558,7 +541,7 @@ mod tests {
             index.insert(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
         assert_eq!(index.len(), 10_000);
-        assert!(index.blocks.len() > 40 && index.blocks.iter().all(|block| block.len() <= super::BLOCK_CELLS));
+        assert!(index.blocks.len() > 40 && index.blocks.iter().all(|block| block.len() <= super::block::MAX_CELLS));
         assert_eq!(index.ranks_by_score(Bound::Included(10.0), Bound::Excluded(12.0)), 1_000..1_200);
         assert!(index.at(1_000..1_100).all(|(_, score)| score == 10.0));
         for n in 0..10_000 {

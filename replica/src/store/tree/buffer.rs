@@ -85,10 +85,14 @@ impl<'b> Path<'b> {
     pub(super) fn head_at(self, offset: usize) -> u32 {
         let stem = self.stem.get(offset..).unwrap_or_default();
         let suffix = &self.suffix[offset.saturating_sub(self.stem.len())..];
-        match if stem.is_empty() { suffix } else { stem }.first_chunk() {
-            Some(head) => u32::from_be_bytes(*head),
-            None => stem.iter().chain(suffix).zip([24, 16, 8, 0]).map(|(byte, shift)| u32::from(*byte) << shift).sum(),
-        }
+        let padded = |bytes: &[u8]| match *bytes {
+            [a, b, c, d, ..] => u32::from_be_bytes([a, b, c, d]),
+            [a, b, c] => u32::from_be_bytes([a, b, c, 0]),
+            [a, b] => u32::from_be_bytes([a, b, 0, 0]),
+            [a] => u32::from_be_bytes([a, 0, 0, 0]),
+            [] => 0,
+        };
+        padded(stem) | padded(suffix).unbounded_shr(8 * stem.len().min(4) as u32)
     }
 
     pub(in crate::store) fn to_buf(self) -> PathBuf {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::{Applied, Failure, Keys, PartitionId};
+use replica::{Applied, Failure, Keys, Operation, PartitionId, Read, Request};
 
 use crate::base::config::MAX_NAME_BYTES;
 use crate::base::resp::Reply;
@@ -112,8 +112,7 @@ pub(crate) fn execute_resolved(
         keys.enter(node.slots.partition_in(database, first))?;
     }
     let held_bytes = keys.charged_bytes();
-    let reply =
-        events::around(command, arguments, keys, node, |keys| run_handler(command.handler, arguments, keys, node))?;
+    let reply = events::around(command, arguments, keys, node, |keys| run_handler(command, arguments, keys, node))?;
     // What the command read is freed by now. Its reply is held until the call ends.
     keys.set_charged_bytes(held_bytes + reply.size_bytes())?;
     Ok(reply)
@@ -121,12 +120,12 @@ pub(crate) fn execute_resolved(
 
 #[inline]
 fn run_handler(
-    handler: Handler,
+    command: &Command,
     arguments: &Arguments<'_>,
     keys: &mut Keys<'_, '_>,
     node: &Arc<Host>,
 ) -> Result<Reply, Failure> {
-    let step = match handler {
+    let step = match command.handler {
         Handler::OnCoordinator(run) | Handler::ReadOnCoordinator(run) => {
             return run(arguments, keys, node).or_else(|refused| refused.into_reply(node));
         }
@@ -140,11 +139,11 @@ fn run_handler(
         }
         Handler::OnConnection(run) => run(arguments, &mut session_of_call(arguments, keys), node),
     };
-    run_steps(step, keys, node)
+    run_steps(step, command, keys, node)
 }
 
 /// Drives a handler's steps to the end, answering its requests from the local keys.
-fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Host>) -> Result<Reply, Failure> {
+fn run_steps(mut step: Step, command: &Command, keys: &mut Keys<'_, '_>, node: &Arc<Host>) -> Result<Reply, Failure> {
     loop {
         let (requests, finish) = match step {
             Step::Reply(reply) => return Ok(reply),
@@ -160,12 +159,26 @@ fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Host>) -> Resul
                 (Vec::new(), finish)
             }
         };
+        if command.has(Flags::STORES) {
+            expect_stored_copies(&requests, keys)?;
+        }
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
             answers.push(crate::pipeline::group::coordinator::answer(&request, keys, node)?);
         }
         step = finish(answers, node);
     }
+}
+
+/// Announces that the keys which these requests read whole may be written again as a result.
+fn expect_stored_copies(requests: &[Request], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    let mut cells = 0;
+    for request in requests.iter().filter(|request| request.operation == Operation::Read(Read::All)) {
+        if keys.enter(request.partition)? {
+            cells += within(None, keys, |keys| keys.size(&request.key))?.1;
+        }
+    }
+    Ok(keys.expect_records(2 * cells)?)
 }
 
 /// Returns the digest of the key with this stored name, unless it is absent.

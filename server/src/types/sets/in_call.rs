@@ -7,28 +7,38 @@ use replica::{CellKind, Keys, Start, StoreError};
 
 use crate::base::resp::Reply;
 use crate::pipeline::error::Done;
-use crate::pipeline::values::size;
 use crate::types::operands::LOOKUP_COST;
 use crate::types::sets::SetOp;
 
-/// Passes the members of the result to `reply`, in name order.
-pub(crate) fn combine(keys: &Keys<'_, '_>, sources: &[&[u8]], op: SetOp, reply: &dyn Fn(Vec<&[u8]>) -> Reply) -> Done {
+/// Passes the members of the result to `reply`, in name order. The sources may have these types.
+pub(crate) fn combine(
+    keys: &Keys<'_, '_>,
+    sources: &[&[u8]],
+    kinds: &[CellKind],
+    op: SetOp,
+    reply: &dyn Fn(Vec<&[u8]>) -> Reply,
+) -> Done {
     let mut sizes = BTreeMap::new();
     for key in sources {
-        sizes.insert(*key, size(keys, key, CellKind::Member)?);
+        let (kind, size) = keys.size(key)?;
+        let kind = kind.unwrap_or(CellKind::Member);
+        if !kinds.contains(&kind) {
+            return Err(Reply::wrong_type().into());
+        }
+        sizes.insert(*key, (kind, size));
     }
     // Only these can have members of the result.
     let pivots: Vec<&[u8]> = match op {
         SetOp::Union => sizes.keys().copied().collect(),
-        SetOp::Intersection => Vec::from_iter(sources.iter().copied().min_by_key(|key| sizes[key])),
+        SetOp::Intersection => Vec::from_iter(sources.iter().copied().min_by_key(|key| sizes[key].1)),
         SetOp::Difference if sources[1..].contains(&sources[0]) => Vec::new(),
         SetOp::Difference => vec![sources[0]],
     };
     let mut names = Vec::new();
     let mut spans = Vec::new();
     for key in pivots {
-        sizes.remove(key);
-        keys.slice(key, CellKind::Member, (0, -1), &mut |name, _| {
+        let (kind, _) = sizes.remove(key).expect("a pivot is a source");
+        keys.slice(key, kind, (0, -1), &mut |name, _| {
             spans.push(names.len()..names.len() + name.len());
             names.extend_from_slice(name);
         })?;
@@ -46,12 +56,17 @@ pub(crate) fn combine(keys: &Keys<'_, '_>, sources: &[&[u8]], op: SetOp, reply: 
 }
 
 /// Returns whether a set has each of these sorted names. Those after its last member may be left out.
-fn memberships(keys: &Keys<'_, '_>, key: &[u8], size: u64, names: &[&[u8]]) -> Result<Vec<bool>, StoreError> {
+fn memberships(
+    keys: &Keys<'_, '_>,
+    key: &[u8],
+    (kind, size): (CellKind, u64),
+    names: &[&[u8]],
+) -> Result<Vec<bool>, StoreError> {
     if size > LOOKUP_COST * names.len() as u64 {
-        return names.iter().map(|name| Ok(keys.value(key, CellKind::Member, name)?.1.is_some())).collect();
+        return names.iter().map(|name| Ok(keys.value(key, kind, name)?.1.is_some())).collect();
     }
     let mut found = Vec::with_capacity(names.len());
-    keys.walk_values(key, CellKind::Member, Start::First, &mut |member, _| {
+    keys.walk_values(key, kind, Start::First, &mut |member, _| {
         while let Some(name) = names.get(found.len()) {
             let order = (*name).cmp(member);
             if order.is_gt() {

@@ -17,9 +17,10 @@ use crate::pipeline::requests::{RequestOptions, request};
 use crate::pipeline::session::Session;
 use crate::pipeline::spec::COUNTED;
 use crate::pipeline::step::Step;
+use crate::pipeline::via::Via;
 use crate::types::dump::score_of;
 use crate::types::operands;
-use crate::types::sets::{SetOp, keys_and_limit};
+use crate::types::sets::{SetOp, in_call, keys_and_limit};
 use crate::types::sorted::range::RangeQuery;
 use crate::types::sorted::{STORE_KEYS, Scored, sort, to_reply};
 
@@ -211,13 +212,21 @@ pub(super) fn zdiff(arguments: &Arguments<'_>, session: &mut Session, node: &Arc
     reply_with(arguments, session, node, SetOp::Difference)
 }
 
-pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Host>) -> Step {
+pub(super) fn zintercard(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Host>) -> Step {
     let (keys, limit) = match check_key_count(arguments, 1).and_then(|()| keys_and_limit(arguments)) {
         Ok(parsed) => parsed,
         Err(refused) => return refused.into(),
     };
-    let combination = Combination::new(SetOp::Intersection, &keys);
-    combination.run(None, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
+    let reply = move |members: usize| Reply::count(members.min(limit));
+    let op = SetOp::Intersection;
+    match via {
+        Via::Session(session) => {
+            Combination::new(op, &keys).run(None, session, node, move |all, _| reply(all.len()).into())
+        }
+        Via::Call(call) => call.run(node, &|open| {
+            in_call::combine(open, &keys, &[CellKind::Member, CellKind::Score], op, &|all| reply(all.len()))
+        }),
+    }
 }
 
 /// Replaces the key `to` with these members, and replies with their number.

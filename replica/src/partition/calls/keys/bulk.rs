@@ -44,6 +44,15 @@ impl Keys<'_, '_> {
         self.apply(key, &write).map(drop)
     }
 
+    /// Announces that the call will read or write so many more records. If that makes it a [job](crate::Job), it starts over now, and
+    /// not after most of the work.
+    ///
+    /// # Errors
+    /// If it must start over. Pass the error on.
+    pub fn expect_records(&self, records: u64) -> Result<(), StoreError> {
+        self.txn.check_budget(records)
+    }
+
     /// Returns whether any hash in the partition of a key may have a field with a TTL.
     ///
     /// # Errors
