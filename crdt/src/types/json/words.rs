@@ -272,7 +272,8 @@ impl<'j, A: Actor> Overlap<'j, A> {
             let [(mut ours, lost), (theirs, won)] = [note, winner].map(written);
             ours.retain(|dot| !theirs.contains(dot));
             found.lost.extend(ours.iter().cloned().chain([(*dot).clone()]));
-            if note.at == UNDONE {
+            // A later set may have replaced the word that the undo has brought back.
+            if note.at == UNDONE && ours.iter().all(|dot| note.written.contains(dot)) {
                 continue;
             } else if lost != won {
                 found.unequal.get_or_insert_with(|| (note.clone(), CausalContext::new())).1.extend(theirs);

@@ -144,7 +144,7 @@ fn edits_through_two_nodes_leave_no_fragment() {
 #[test]
 #[ignore = "long: many steps"]
 fn rare_runs_that_once_failed_hold() {
-    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472] {
+    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104] {
         Model::new(seed, Edits::All).run(&mut Nodes::new(seed));
     }
     for seed in [224, 245, 293, 327, 517, 520, 975, 990, 1002, 1186, 1192, 1910] {
