@@ -21,7 +21,7 @@ use crate::types::sketch::Sketch;
 
 pub(crate) const NOTE: &[u8] = b"h";
 
-/// Beyond either limit a new addition absorbs the last. A removal that has seen only that one then leaves its elements too.
+/// Beyond either limit a new addition absorbs the latest. A removal that has seen only those then leaves their elements too.
 const MAX_ADDITIONS: usize = 8;
 const MAX_BYTES: usize = 4 * 1024;
 
@@ -122,10 +122,17 @@ impl Additions {
             }
         }
         let kept_bytes: usize = kept.iter().map(|(_, registers)| registers.len()).sum();
-        if let Some((dot, registers)) = kept.first()
-            && (kept.len() >= MAX_ADDITIONS || kept_bytes > MAX_BYTES)
-        {
-            replaced.context.insert(**dot);
+        if kept_bytes <= MAX_BYTES {
+            kept.truncate(kept.len().saturating_sub(MAX_ADDITIONS - 1));
+        }
+        // Only those of about its own size, so that a burst of small commands does not encode a large sketch each time.
+        let mut added_bytes = added.to_bytes().len();
+        for (dot, registers) in kept {
+            if registers.len() > 2 * added_bytes {
+                break;
+            }
+            added_bytes += registers.len();
+            replaced.context.insert(*dot);
             added.join(&Sketch::union([&registers[..]]));
         }
 
