@@ -217,12 +217,9 @@ impl<'o, A: Actor> Observer<'o, A> {
 
     /// Notes the value at the current place as this replica has it.
     pub(super) fn list(&mut self, value: &Json<A>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
-        self.list_version(Some(value.to_listed(&edits)), cause, edits);
-    }
-
-    fn list_version(&mut self, value: Option<Vec<u8>>, cause: Option<(&Dot<A>, u64)>, edits: CausalContext<A>) {
         let Some(witness) = edits.dots().next().or_else(|| Some(cause?.0.clone())) else { return };
         let cause = cause.map_or(REMOVAL, |(_, key)| key);
+        let value = Some(value.to_listed(&edits));
         self.findings.versions.push(Version { address: self.address.clone(), witness, cause, edits, value });
         self.findings.is_due = true;
     }

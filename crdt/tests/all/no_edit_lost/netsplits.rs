@@ -144,7 +144,7 @@ fn edits_through_two_nodes_leave_no_fragment() {
 #[test]
 #[ignore = "long: many steps"]
 fn rare_runs_that_once_failed_hold() {
-    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104] {
+    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104, 5557] {
         Model::new(seed, Edits::All).run(&mut Nodes::new(seed));
     }
     for seed in [224, 245, 293, 327, 517, 520, 975, 990, 1002, 1186, 1192, 1910] {
@@ -266,6 +266,7 @@ fn later_edit_of_a_replaced_record_is_listed_although_its_node_restarts() {
         vec![other.clone()],
         vec![moving("b", "a")],
         vec![Step::Remove(path("a")), other.clone()],
+        vec![moving("b", "a"), Step::Remove(path("a")), other.clone()],
         vec![other.clone(), moving("a", "list.0")],
         vec![other, moving("a", "list.0"), Step::Set(path("a"), json!({"id": 4}))],
     ] {

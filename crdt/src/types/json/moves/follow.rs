@@ -9,11 +9,12 @@ use causal::{Actor, Dot};
 
 use crate::btree::BTreeSet;
 use crate::kernel::renaming::{FIRST_DERIVED, Renaming, from_counter};
-use crate::kernel::repair::{Address, Findings, Link};
+use crate::kernel::repair::{Address, Findings, Link, Version};
 use crate::types::json::Json;
 use crate::types::json::copy::{Copy, Layout};
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::notes::Departure;
+use crate::types::json::notes::conflicts::SUCCESSOR;
 use crate::types::json::places::is_member;
 use crate::{DotStore as _, Edit, Error};
 
@@ -85,6 +86,27 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         Ok(!changed.is_empty())
+    }
+
+    /// Lists the edits that have followed a value to a member, where another has taken its place meanwhile.
+    pub(super) fn list_stray_followers(&self, root: &mut Edit<'_, Json<A>>) -> Result<bool, Error<A>> {
+        for it in &self.all {
+            let Some(member) = self.destination(it.id()).filter(|address| is_member(address)) else { continue };
+            let Some(place) = self.state.place_at(member).filter(|place| place.id().is_some()) else { continue };
+            if from_counter(&place.dots(), FIRST_DERIVED).is_empty() {
+                continue;
+            }
+            let brought = self.brought_by(it);
+            if overlaps(&brought, &place.atom_dots()) || overlaps(&brought, &place.id_dots()) {
+                continue;
+            }
+            let edits = place.edits_among(&place.cargo().intersection(&brought));
+            let Some(witness) = edits.dots().next() else { continue };
+            if root.list_version(&Version { address: member.clone(), witness, cause: SUCCESSOR, edits, value: None })? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Undoes the latest of some moves, each of which has put its value into that of the next.

@@ -122,7 +122,8 @@ impl<'j, A: Actor> Moves<'j, A> {
             || self.review_lost_moves(root)?
             || self.dismiss_migrated(root, &findings.migrated)?
             || self.list_removed_records(root, &findings.journal)?
-            || self.rescue(root, &findings.journal)?)
+            || self.rescue(root, &findings.journal)?
+            || self.list_stray_followers(root)?)
     }
 
     pub(super) fn renaming(&self, it: &Move<A>) -> Renaming<A> {

@@ -229,7 +229,7 @@ impl<A: Actor> Moves<'_, A> {
     }
 
     /// Returns the dots that a move has brought to its destination, from all its sources.
-    fn brought_by(&self, it: &Move<A>) -> Dots<A> {
+    pub(super) fn brought_by(&self, it: &Move<A>) -> Dots<A> {
         let mut dots = Dots::new();
         for part in self.all.iter().filter(|part| part.id() == it.id()) {
             dots.union(&self.trace(part, &part.carried));

@@ -11,7 +11,7 @@ pub(crate) struct ConflictNote<A> {
     /// For a move: its id.
     pub(crate) id: Dot<A>,
     pub(crate) at: Hlc,
-    /// The key of the set or the move that has caused the conflict, or [`REMOVAL`].
+    /// The key of the set or the move that has caused the conflict, or [`REMOVAL`] or [`SUCCESSOR`].
     pub(crate) cause: u64,
     /// The edits that the cause had not seen.
     pub(crate) edits: CausalContext<A>,
@@ -26,6 +26,8 @@ pub(crate) struct ConflictNote<A> {
 
 /// The cause of a conflict whose value was removed or written anew.
 pub(crate) const REMOVAL: u64 = 0;
+/// The cause of one whose record has left a member, which then got another.
+pub(crate) const SUCCESSOR: u64 = 1;
 
 impl<A: Actor> ConflictNote<A> {
     pub(crate) fn into_note(self, kind: Kind) -> Note<A> {

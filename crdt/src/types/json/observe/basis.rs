@@ -7,8 +7,10 @@
 use causal::{Actor, Hlc};
 
 use crate::DotStore as _;
+use crate::kernel::repair::Version;
 use crate::types::json::Json;
 use crate::types::json::moves::graph::{Dots, overlaps};
+use crate::types::json::notes::conflicts::SUCCESSOR;
 use crate::types::json::notes::sets::Guess;
 use crate::types::json::observe::Observer;
 use crate::types::json::places::is_member;
@@ -83,20 +85,23 @@ impl<A: Actor> Observer<'_, A> {
         let mut causes = Vec::new();
         for (dot, guess) in ours.guesses().into_iter().filter(|(dot, _)| !self.merge.theirs.contains(dot)) {
             if basis.map_or_else(|| self.is_earlier(theirs, &guess), |basis| !basis.contains(dot)) {
-                causes.push(Some((dot, guess.key)));
+                causes.push(guess.key);
             }
         }
         let is_unknown = |basis| !overlaps(&ours.atom_dots(), basis) && !overlaps(&ours.id_dots(), basis);
         if causes.is_empty() && ours.id().is_some() && basis.is_some_and(is_unknown) {
-            causes.push(None);
+            causes.push(SUCCESSOR);
         }
         if causes.is_empty() || theirs.note_kinds().next().is_some() {
             return;
         }
         let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
-        for cause in causes.into_iter().filter(|_| !edits.is_empty()) {
-            self.list_version(None, cause, edits.clone());
+        let Some(witness) = edits.dots().next() else { return };
+        for cause in causes {
+            let (address, witness) = (self.address.clone(), witness.clone());
+            self.findings.versions.push(Version { address, witness, cause, edits: edits.clone(), value: None });
         }
+        self.findings.is_due = true;
     }
 
     /// Returns whether the times show that an edit has not seen a guess. One that has seen it is later.
