@@ -5,6 +5,7 @@ use crate::core::local::durability::Deferred;
 use crate::core::local::turn_state::TurnState;
 use crate::core::{Action, Core};
 use crate::id::NodeId;
+use crate::message::handover::Handover;
 use crate::message::{Delivery, IncarnationLimit, Message, Page};
 use crate::quorum::{AckLevel, Part};
 use crate::store::BatchSeq;
@@ -160,7 +161,10 @@ impl Core {
             Message::Inspected(ticket, _, report) => {
                 self.coordinator().on_inspected(turn, from, ticket, *report);
             }
-            Message::Survey(ticket, _, wanted) => self.anti_entropy().on_survey(turn, partition, from, ticket, &wanted),
+            Message::Survey(ticket, _, wanted) => {
+                self.coordinator.send_outcomes_of(turn, from, partition, &wanted);
+                self.anti_entropy().on_survey(turn, partition, from, ticket, &wanted);
+            }
             Message::Surveyed(ticket, _, answer) => {
                 self.receiver().on_survey_answer(turn, partition, from, ticket, answer)
             }
@@ -173,7 +177,7 @@ impl Core {
                 }
             }
             Message::Pull(partition, clock) => {
-                self.coordinator.send_outcomes(turn, from, partition, &clock);
+                self.coordinator.send_outcomes(turn, from, partition, &clock, Handover::Pulled);
                 self.anti_entropy().on_pull(turn, from, partition, &clock);
             }
             Message::Missing(_, missing) => {

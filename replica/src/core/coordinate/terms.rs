@@ -25,6 +25,7 @@ use crate::core::{Action, TICK_MS};
 use crate::id::{Dot, NodeId, PartitionId, Ticket};
 use crate::layout::View;
 use crate::message::Message;
+use crate::message::handover::Handover;
 use crate::message::term::{Ballot, Promise, Proposal, TermBody, TermMessage};
 use crate::operation::{Failure, Operation, Request, Write, Written};
 use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
@@ -244,7 +245,7 @@ impl Coordinator<'_> {
             TermBody::Recover(term) => {
                 self.leave_recovery_to_rival(route);
                 if let Some(clock) = self.local.clock(partition) {
-                    self.state.send_outcomes(turn, from, partition, clock);
+                    self.state.send_outcomes(turn, from, partition, clock, Handover::Executed);
                 }
                 self.on_prepare(turn, from, route, term, Some(self.state.proposals.accepted(route)));
             }

@@ -33,6 +33,13 @@ pub(in crate::core::coordinate) struct Outcomes {
     last_added_ms: u64,
 }
 
+impl Outcomes {
+    fn select(&self, partition: PartitionId, is_wanted: impl Fn(&Executed) -> bool) -> Vec<Executed> {
+        let wanted = self.all.iter().filter(|(of, executed)| *of == partition && is_wanted(executed));
+        wanted.map(|(_, executed)| executed.clone()).collect()
+    }
+}
+
 fn bytes_of(executed: &Executed) -> usize {
     size_of::<(PartitionId, Executed)>() + executed.outcome.said.len()
 }
@@ -51,20 +58,34 @@ impl CoordinatorState {
         }
     }
 
-    /// Sends a node that pulls with this clock the outcomes of the writes that it lacks.
+    /// Sends the outcomes of the writes that a clock lacks. `form` must take the same lane as the message that they are to precede.
     pub(in crate::core) fn send_outcomes(
         &self,
         turn: &mut TurnState<'_>,
         to: NodeId,
         partition: PartitionId,
         clock: &Context,
+        form: fn(Vec<Executed>) -> Handover,
     ) {
         // A write without events follows the last one that the clock has.
-        let lacking =
-            self.outcomes.all.iter().filter(|(of, executed)| *of == partition && !clock.contains(&executed.next_dot));
-        let lacking: Vec<Executed> = lacking.map(|(_, executed)| executed.clone()).collect();
+        let lacking = self.outcomes.select(partition, |executed| !clock.contains(&executed.next_dot));
         if !lacking.is_empty() {
-            turn.out.push(send(to, partition, Handover::Pulled(lacking)));
+            turn.out.push(send(to, partition, form(lacking)));
+        }
+    }
+
+    /// Sends a node that surveys for these events the outcomes of their writes.
+    pub(in crate::core) fn send_outcomes_of(
+        &self,
+        turn: &mut TurnState<'_>,
+        to: NodeId,
+        partition: PartitionId,
+        events: &Context,
+    ) {
+        let is_wanted = |executed: &Executed| executed.dots().is_some_and(|(first, _)| events.contains(&first));
+        let wanted = self.outcomes.select(partition, is_wanted);
+        if !wanted.is_empty() {
+            turn.out.push(send(to, partition, Handover::Pulled(wanted)));
         }
     }
 }
