@@ -414,6 +414,8 @@ impl<A: Actor> Json<A> {
                 None => all.push(Listed { value, texts, note }),
             }
         }
+        // Their order is part of the conflict's id, which must not depend on the actor that has listed them.
+        all.sort_by(|one, other| one.note.value.cmp(&other.note.value));
         all
     }
 }
@@ -651,7 +653,14 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// Lists a value that a merge has revealed, unless its edits have been replaced or it is listed already.
     pub(super) fn list_version(&mut self, version: &Version<A>) -> Result<bool, Error<A>> {
         let Some(place) = self.base.and_then(|root| root.place_at(&version.address)) else { return Ok(false) };
-        let edits = version.edits.intersection(&place.dots());
+        let mut edits = version.edits.intersection(&place.dots());
+        // A node finds the edits again with each load, and may have listed them in several parts.
+        if version.value.is_none() {
+            for (_, note) in place.conflict_notes(Kind::Resolved).iter().filter(|(_, note)| note.cause == version.cause)
+            {
+                edits = edits.minus(&note.edits);
+            }
+        }
         let value =
             version.value.clone().unwrap_or_else(|| listed(place.value_of_edits(&edits), Value::Array(Vec::new())));
         let is_known = |kind: Kind| {

@@ -123,7 +123,7 @@ impl World for Nodes {
     }
 }
 
-/// Runs no seeds beyond `runs` at any scale, because about one in a thousand of the later ones fails: see "Three writers and more" in
+/// Runs no seeds beyond `runs` at any scale, because about two in a thousand of the later ones fails: see "Three writers and more" in
 /// docs/reference/documents.md.
 fn check(edits: Edits, runs: u64) {
     for seed in seeds::range(runs).take(runs as usize) {
@@ -291,4 +291,17 @@ fn edit_that_has_seen_the_other_record_is_no_conflict() {
         let view = settled(&mut world);
         assert_eq!((&view.value["a"], view.conflicts.len()), (&json!({"id": 2, "paid": true}), 0));
     }
+}
+
+#[test]
+fn many_edits_of_a_replaced_record_are_one_value_of_a_conflict() {
+    let mut world = sharing(&json!({"a": {"id": 1, "log": []}}));
+    let [one, other] = BACKENDS;
+    world.edit(other, &Step::Set(path("a"), json!({"id": 3, "log": []})));
+    (0..20).for_each(|at| world.edit(one, &Step::Insert(path("a.log"), at, at.into())));
+    world.exchange();
+    (0..2).for_each(|node| world.restart(node));
+    let conflicts = settled(&mut world).conflicts;
+    let log = Vec::from_iter(0..20);
+    assert!(matches!(&conflicts[..], [(.., values)] if values[1..] == [json!({"log": log})]), "{conflicts:?}");
 }

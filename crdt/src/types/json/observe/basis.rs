@@ -15,7 +15,6 @@ use crate::types::json::notes::sets::Guess;
 use crate::types::json::observe::Observer;
 use crate::types::json::places::is_member;
 
-#[cfg(all(feature = "hub", any(unix, windows)))]
 impl<A: Actor> Json<A> {
     /// Returns the basis of a delta that this state has merged. O(the places that the delta names).
     pub(crate) fn basis_of(&self, delta: &Self) -> Dots<A> {
@@ -37,15 +36,14 @@ impl<A: Actor> Json<A> {
     }
 
     /// Returns whether this state has each value inside which a delta edits.
+    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn has_values_edited_by(&self, delta: &Self) -> bool {
         delta.fields.flat().is_some()
             || delta.places().filter(|(_, edited, _)| edited.is_edit_inside()).all(|(link, edited, _)| {
                 self.place(&link).is_some_and(|(place, _)| place.has_atoms() && place.has_values_edited_by(edited))
             })
     }
-}
 
-impl<A: Actor> Json<A> {
     /// Returns whether this place of a delta writes inside a value that was there before.
     fn is_edit_inside(&self) -> bool {
         !self.has_atoms() && !self.is_bottom()
@@ -63,7 +61,7 @@ impl<A: Actor> Observer<'_, A> {
         let mut moves = ours.departures();
         moves.retain(|(_, note)| note.takes_all && overlaps(&note.taken, basis));
         // A set may have made it another record before the move.
-        if moves.is_empty() || self.has_lost_any(basis) {
+        if moves.is_empty() || self.has_lost_any(basis, &moves[0].1.taken) {
             return false;
         }
         let edits = theirs.cargo().minus(self.merge.own);
@@ -74,9 +72,10 @@ impl<A: Actor> Observer<'_, A> {
         true
     }
 
-    /// Returns whether the state has removed one of these dots, and has not only moved it. O(n).
-    fn has_lost_any(&self, dots: &Dots<A>) -> bool {
-        !dots.intersection(self.merge.own).minus(&self.state.root.dots()).minus(self.moved_away()).is_empty()
+    /// Returns whether the state has removed a dot of a basis, and has not only moved it. It is known to have moved `taken`.
+    fn has_lost_any(&self, basis: &Dots<A>, taken: &Dots<A>) -> bool {
+        let gone = basis.intersection(self.merge.own).minus(&self.state.root.basis_of(self.delta.root)).minus(taken);
+        !gone.is_empty() && !self.moved_away().covers(&gone)
     }
 
     /// Lists the edits inside a value whose place has got another record. Releases without repairs need that too.
@@ -84,7 +83,8 @@ impl<A: Actor> Observer<'_, A> {
         let basis = self.merge.basis.as_ref().filter(|_| !self.address.is_empty() && theirs.is_edit_inside());
         let mut causes = Vec::new();
         for (dot, guess) in ours.guesses().into_iter().filter(|(dot, _)| !self.merge.theirs.contains(dot)) {
-            if basis.map_or_else(|| self.is_earlier(theirs, &guess), |basis| !basis.contains(dot)) {
+            // The basis of a device's edit is what its node had, and that may be more than the device had.
+            if basis.is_some_and(|basis| !basis.contains(dot)) || self.is_earlier(theirs, &guess) {
                 causes.push(guess.key);
             }
         }
@@ -98,8 +98,15 @@ impl<A: Actor> Observer<'_, A> {
         let edits = theirs.edits_among(&theirs.dots().minus(self.merge.own));
         let Some(witness) = edits.dots().next() else { return };
         for cause in causes {
-            let (address, witness) = (self.address.clone(), witness.clone());
-            self.findings.versions.push(Version { address, witness, cause, edits: edits.clone(), value: None });
+            // The edits of a whole netsplit are one conflict.
+            let is_same = |it: &&mut Version<A>| it.value.is_none() && it.cause == cause && it.address == self.address;
+            if let Some(version) = self.findings.versions.iter_mut().find(is_same) {
+                version.edits.union(&edits);
+                continue;
+            }
+            let address = self.address.clone();
+            let version = Version { address, witness: witness.clone(), cause, edits: edits.clone(), value: None };
+            self.findings.versions.push(version);
         }
         self.findings.is_due = true;
     }
