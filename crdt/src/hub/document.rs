@@ -175,7 +175,8 @@ impl Hub {
             let from = &mut Reader::new(part);
             match from.array()? {
                 [CHANGES] => {
-                    for stored in stored_change::read_all(from)? {
+                    while !from.rest().is_empty() {
+                        let stored = stored_change::read(from)?;
                         let is_typed = stored.change.delta.get(1..4) == Some(&typed_hash);
                         if is_typed { &mut typed } else { &mut json }.changes.push((stored, at));
                     }

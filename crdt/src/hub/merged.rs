@@ -182,7 +182,7 @@ impl<C: Synced> Merged<C> {
                             has_recalled = true;
                         }
                     }
-                    self.replica.findings.basis.clone_from(basis);
+                    self.replica.findings.basis = basis.as_deref().map(Dots::from_bytes).transpose()?;
                     self.take(Advance::Change(change.clone()), &delta);
                 }
             }

@@ -4,7 +4,7 @@
 
 use causal::{ActorId, CausalContext, DecodeError, Reader};
 
-use crate::hub::message::{Change, read_changes};
+use crate::hub::message::Change;
 use crate::sync::history::Head;
 
 /// An actor without changes has no hash.
@@ -12,8 +12,9 @@ const BASIS: Head = Head { count: 0, hash: 1, at_ms: 0 };
 
 pub(super) struct StoredChange {
     pub(super) change: Change,
-    /// `None` if it would be empty, or a release up to 0.6.0 has stored the change.
-    pub(super) basis: Option<CausalContext<ActorId>>,
+    /// It stays encoded, since a load merges few of the changes that it reads. `None` if it would be empty, or a release up to 0.6.0
+    /// has stored the change.
+    pub(super) basis: Option<Vec<u8>>,
 }
 
 pub(super) fn write(change: &Change, basis: &CausalContext<ActorId>, part: &mut Vec<u8>) {
@@ -23,15 +24,11 @@ pub(super) fn write(change: &Change, basis: &CausalContext<ActorId>, part: &mut 
     change.write(part);
 }
 
-pub(super) fn read_all(from: &mut Reader<'_>) -> Result<Vec<StoredChange>, DecodeError> {
-    let mut all = Vec::new();
-    let mut basis = None;
-    for change in read_changes(from)? {
-        if change.after == BASIS {
-            basis = Some(CausalContext::from_bytes(&change.delta)?);
-        } else {
-            all.push(StoredChange { change, basis: basis.take() });
-        }
+pub(super) fn read(from: &mut Reader<'_>) -> Result<StoredChange, DecodeError> {
+    let first = Change::read(from)?;
+    if first.after == BASIS {
+        Ok(StoredChange { change: Change::read(from)?, basis: Some(first.delta) })
+    } else {
+        Ok(StoredChange { change: first, basis: None })
     }
-    Ok(all)
 }
