@@ -188,7 +188,9 @@ impl<'j, A: Actor> Search<'j, A> {
         if is_removed {
             let edits = place.edits_among(&place.dots());
             let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.edits));
-            if place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits()) {
+            // A listed value may name edits that it does not show, and that have surfaced since.
+            let is_other = place.has_atoms() && !values.is_empty() && !values.contains(&place.to_value());
+            if is_other || (place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits())) {
                 values.push(place.to_value());
             }
             if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty())) {

@@ -29,7 +29,8 @@ pub(super) struct Layout<A> {
     pub(super) ids: CausalContext<A>,
     /// The length and the anchors of each span, by its first dot.
     spans: BTreeMap<Dot<A>, (u64, Anchors<A>)>,
-    /// For the first dot of a span: that of the span before it with the same anchors. Only their names order the two.
+    /// For the first dot of a span: that of the span before it with the same anchors. For an atom: the sibling before it with the
+    /// same time. Only their names order the two.
     predecessors: BTreeMap<Dot<A>, Dot<A>>,
     /// The last counter of each creation, by its first dot.
     creations: BTreeMap<Dot<A>, u64>,
@@ -76,6 +77,11 @@ impl<A: Actor> Layout<A> {
         self.staying.extend(value.note_kinds().filter(|(_, kind)| kind.stays()).map(|(dot, _)| dot.clone()));
         for creation in [Atom::Array, Atom::Text].iter().flat_map(|kind| creations(&fields.atoms, kind)) {
             self.creations.insert(creation.first_atom, creation.last_atom.counter);
+        }
+        for (dot, atom) in fields.atoms.iter() {
+            let earlier =
+                fields.atoms.iter().filter(|(other, sibling)| other.actor < dot.actor && sibling.at == atom.at);
+            self.predecessors.extend(earlier.map(|(other, _)| (dot.clone(), other.clone())).max());
         }
         if let Some(text) = fields.text.store() {
             text.characters().each_span(self.sequence());
@@ -139,15 +145,17 @@ impl<A: Actor> Layout<A> {
         for dot in dots {
             let span = self.spans.get(&dot);
             let end = if self.ids.contains(&dot) { Some(dot.counter + 1) } else { self.creations.get(&dot).copied() };
-            if blocks.is_empty() || (dot.counter > joined_until && (span.is_some() || end.is_some())) {
+            let predecessor = self.predecessors.get(&dot);
+            let may_begin = span.is_some() || end.is_some() || predecessor.is_some();
+            if blocks.is_empty() || (dot.counter > joined_until && may_begin) {
                 blocks.push_back(Block { dots: CausalContext::new(), anchors: Vec::new(), predecessors: Vec::new() });
             }
             joined_until = joined_until.max(end.unwrap_or(0));
             let block = blocks.back_mut().expect("the first dot has begun one");
             if let Some((_, anchors)) = span {
                 block.anchors.extend(anchors.iter().flatten().cloned());
-                block.predecessors.extend(self.predecessors.get(&dot).cloned());
             }
+            block.predecessors.extend(predecessor.cloned());
             block.dots.insert(dot);
         }
         blocks

@@ -121,9 +121,13 @@ impl<A: Actor> Moves<'_, A> {
 }
 
 impl<A: Actor> Edit<'_, Json<A>> {
-    /// Removes the value, for another to take its place. A removed record that is listed here stays, as the writer does not see it.
+    /// Removes the value, for another to take its place. A removed record that is listed in a place which does not show stays,
+    /// as the writer does not see it.
     pub(super) fn clear_value(&mut self) -> Result<(), Error<A>> {
-        let has_note = self.base.is_some_and(|place| !place.shows() && place.has_note(Kind::Listed));
+        let mut has_note = false;
+        if let Some(hidden) = self.base.filter(|place| !place.shows()) {
+            hidden.each_open_place(&mut |_, place, _| has_note |= place.has_note(Kind::Listed));
+        }
         if has_note && !self.current().shows() { Ok(()) } else { self.clear() }
     }
 

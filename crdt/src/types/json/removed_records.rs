@@ -211,6 +211,8 @@ impl Removal {
             return false;
         }
         match link {
+            // Once another record has had its place, nothing tells whose the edits are that come there.
+            Link::Key(_) if !theirs.object_atoms().is_empty() => false,
             Link::Key(_) => ours.is_object() && ours.id().is_some() && self.gone.covers(&ours.id_dots()),
             Link::Item(id) => {
                 let mut presence = container.fields.array.store().into_iter().flat_map(|list| list.presence_of(id));

@@ -424,6 +424,10 @@ impl Model {
         for token in had.iter().filter(|it| self.records.contains_key(*it) && !self.replaced.contains(*it)) {
             self.require(now.contains(token), || format!("{token} is lost"), view);
         }
+        visit(&view.value, &mut Vec::new(), &mut |_, place| {
+            let has_null = place.as_array().is_some_and(|elements| elements.contains(&Value::Null));
+            self.require(!has_null, || "nobody wrote a null element".into(), view);
+        });
         let mut seen = BTreeSet::new();
         for (token, path) in tokens(&view.value, &Vec::new()).into_iter().filter(|it| !Self::is_listed(view, &it.1)) {
             let mut whole = view.value.clone();

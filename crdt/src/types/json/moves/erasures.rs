@@ -63,6 +63,18 @@ impl<A: Actor> Moves<'_, A> {
         Ok(true)
     }
 
+    /// Hides an element at either end of a move that has lost all its contents. It would read as `null`.
+    pub(super) fn hide_emptied_element(&self, root: &mut Edit<'_, Json<A>>) -> Result<bool, Error<A>> {
+        let is_emptied = |address: &&Address<A>| {
+            !is_member(address)
+                && self.state.is_present(address)
+                && self.state.place_at(address).is_some_and(|place| !place.shows())
+        };
+        let destinations = self.arrivals.values().map(|(address, _)| address);
+        let emptied = destinations.chain(self.all.iter().map(|it| &it.source)).find(is_emptied);
+        emptied.map_or(Ok(false), |address| root.hide(address).map(|()| true))
+    }
+
     /// Leaves out of the removed records in the journal what was erased in them before they moved to their places.
     pub(super) fn erase_in_removed_records(&self, findings: &mut Findings<A>) {
         let mut erased = findings.removed.clone();
@@ -123,7 +135,7 @@ impl<A: Actor> Moves<'_, A> {
         &self,
         root: &mut Edit<'_, Json<A>>,
         dots: &Dots<A>,
-        spared: &[(&Address<A>, Note<A>)],
+        spared: &[(Address<A>, Note<A>)],
     ) -> Result<(), Error<A>> {
         root.erase(&self.state.part(dots))?;
         for (address, note) in spared {
@@ -183,13 +195,14 @@ impl<A: Actor> Moves<'_, A> {
 
     /// Takes the values that were removed whole as members out of the erased dots, so that they become conflicts. Returns their
     /// places, and the notes for those. The notes also spare the `dropped` elements inside, which have gone with their values.
-    fn spare_whole_values(&self, erased: &mut Dots<A>, dropped: &Dots<A>) -> Vec<(&Address<A>, Note<A>)> {
+    fn spare_whole_values(&self, erased: &mut Dots<A>, dropped: &Dots<A>) -> Vec<(Address<A>, Note<A>)> {
         let mut notes = Vec::new();
-        for (address, arrival) in self.arrivals.values() {
-            let Some(place) = self.state.place_at(address) else { continue };
+        for (destination, arrival) in self.arrivals.values() {
+            let address = self.place_after_moves_of_containers(destination);
+            let Some(place) = self.state.place_at(&address) else { continue };
             let mut value = place.atom_dots();
             // A number that was only added to has no atom. Its element would stay, and read as `null`.
-            if value.is_empty() && !is_member(address) {
+            if value.is_empty() && !is_member(&address) {
                 value.extend(place.increments().into_iter().flat_map(Counter::runs).map(|(tally, _)| tally));
             }
             // The removal of an element leaves its contents in the journal.
@@ -201,12 +214,21 @@ impl<A: Actor> Moves<'_, A> {
             dots.union(&dropped.intersection(&place.dots()));
             *erased = erased.minus(&dots);
             // A member without atoms is a remnant.
-            if is_member(address) {
+            if is_member(&address) {
                 erased.union(&value);
             }
             notes.push((address, Note { dots, ..arrival.stamp.to_note(Kind::Spared) }));
         }
         notes
+    }
+
+    /// Returns the place of a value that has arrived at a destination. The note of its arrival does not move with a container.
+    fn place_after_moves_of_containers(&self, destination: &Address<A>) -> Address<A> {
+        let is_last = |address: &Address<A>| {
+            let is_there = self.state.is_present(address) && self.state.place_at(address).is_some_and(Json::has_atoms);
+            is_there || !self.at(address).is_empty()
+        };
+        self.trail(destination).into_iter().find(is_last).unwrap_or_else(|| destination.clone())
     }
 
     /// Returns the copies of edits that have followed a move, while another replica has sent them after a later move of the

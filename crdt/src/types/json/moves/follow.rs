@@ -97,7 +97,9 @@ impl<A: Actor> Moves<'_, A> {
                 continue;
             }
             let brought = self.brought_by(it);
-            if overlaps(&brought, &place.atom_dots()) || overlaps(&brought, &place.id_dots()) {
+            // A resolution may write the id anew, so any part of the value shows that it is still there.
+            let is_there = overlaps(&self.trace(it, &it.note.taken), &place.edits_among(&place.cargo()));
+            if is_there || overlaps(&brought, &place.atom_dots()) || overlaps(&brought, &place.id_dots()) {
                 continue;
             }
             let edits = place.edits_among(&place.cargo().intersection(&brought));
@@ -121,6 +123,10 @@ impl<A: Actor> Moves<'_, A> {
         let Some(way) = self.way(latest, findings) else { return Ok(false) };
         let cargo = self.state.place_at(&way.now).map(Json::cargo).unwrap_or_default();
         let mut back = self.way_back(latest, way.now);
+        // Without this, a value that is back already would be sent back for ever.
+        if cargo.is_empty() && self.arrivals.contains_key(back.id()) {
+            return Ok(false);
+        }
         back.note.takes_all = true;
         self.send_back(root, latest, &back, &cargo, findings)?;
         Ok(true)

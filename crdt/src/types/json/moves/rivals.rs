@@ -9,12 +9,13 @@ use causal::{Actor, Dot};
 use crate::btree::{BTreeMap, BTreeSet};
 use crate::kernel::journal::Journal;
 use crate::kernel::renaming::{Pairs, Renaming, after, old_side, push_pair};
-use crate::kernel::repair::{Address, Findings, Link};
+use crate::kernel::repair::{Address, Findings, Link, Version};
 use crate::types::json::Json;
 use crate::types::json::moves::follow::Load;
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::notes::{Arrival, Departure, LostMove, Motive, Stamp};
 use crate::types::json::notes::Kind;
+use crate::types::json::notes::conflicts::SUCCESSOR;
 use crate::types::json::places::{container_of, is_member};
 use crate::{DotStore as _, Edit, Error};
 
@@ -53,6 +54,7 @@ impl<A: Actor> Moves<'_, A> {
                 let load = Load { from: self.state.place_at(&copy), dots: &cargo, note: redirected.note.clone() };
                 self.carry(root, &redirected, load, findings)?;
                 if copy != *target {
+                    self.list_edits_left_behind(root, &copy, &cargo)?;
                     root.hide(&copy)?;
                 }
                 // The author of a move whose copy is gone has moved the value on, or has removed it.
@@ -65,6 +67,22 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         Ok(false)
+    }
+
+    /// Lists the edits that a copy leaves in a member which it has shared with another record. They may have been meant for either.
+    fn list_edits_left_behind(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        member: &Address<A>,
+        copy: &Dots<A>,
+    ) -> Result<(), Error<A>> {
+        let is_shared = |place: &&Json<A>| is_member(member) && overlaps(&place.id_dots(), copy);
+        let Some(place) = self.state.place_at(member).filter(is_shared) else { return Ok(()) };
+        let other_id = place.id_dots().minus(copy);
+        let is_by_others = |dot: &Dot<A>| other_id.dots().all(|id| id.actor != dot.actor);
+        let edits: Dots<A> = place.edits_among(&place.cargo().minus(copy)).dots().filter(is_by_others).collect();
+        let Some(witness) = edits.dots().next().filter(|_| !other_id.is_empty()) else { return Ok(()) };
+        root.list_version(&Version { address: member.clone(), witness, cause: SUCCESSOR, edits, value: None }).map(drop)
     }
 
     /// Returns the place of the copy that a move has made of the winner's value, unless that has been merged.
