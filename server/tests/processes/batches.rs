@@ -121,6 +121,14 @@ fn batch_ends_at_a_missing_permission_at_a_write_behind_a_ttl_and_at_blocked_cli
     assert_eq!(blocked.receive_text(), "jobs\nfirst");
 }
 
+#[test]
+#[ignore = "long: starts a cluster"]
+fn adds_and_pops_share_a_batch() {
+    let (_data, [_a, b, _c]) = cluster(&[]);
+    let commands = ["SADD jobs first", "SPOP jobs", "SADD jobs second", "SPOP jobs"];
+    assert_eq!(in_a_batch(&b, &mut b.client(), &commands), ["1", "first", "1", "second"]);
+}
+
 /// Sends a pipeline to the second node, and kills the coordinator once it has executed that and before it has told anyone. With
 /// `has_other_writes`, its other events keep the survivors from knowing that they lack the first attempt.
 fn replies_after_a_kill(commands: &[&str], has_other_writes: bool) -> Vec<String> {

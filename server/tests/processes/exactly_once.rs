@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::{Client, Restartable, until_synced};
 
 /// The commands of a client, with `@` for its key, and the command that counts their effects. The last reply is that count too.
-const WORKLOADS: [(&[&str], &str); 10] = [
+const WORKLOADS: [(&[&str], &str); 11] = [
     (&["INCR @"], "GET @"),
     (&["HINCRBY @ f 1"], "HGET @ f"),
     (&["RPUSH @ x"], "LLEN @"),
@@ -14,6 +14,7 @@ const WORKLOADS: [(&[&str], &str); 10] = [
     (&["JSON.SET @ $ 0 NX", "JSON.NUMINCRBY @ . 1"], "JSON.GET @"),
     (&["XADD @ * f v", "XLEN @"], "XLEN @"),
     (&["RPUSH @:in x", "LMOVE @:in @ LEFT LEFT", "LLEN @"], "LLEN @"),
+    (&["SADD @:in x", "SPOP @:in", "SADD @:in y", "DEL @:in", "INCR @"], "GET @"),
     (&["MULTI", "INCR @", "EXEC"], "GET @"),
     (&["EVAL return(redis.call('INCR',KEYS[1])) 1 @"], "GET @"),
     (&["SET @:other v", "INCR @:n", "DEL @:other", "INCR @"], "GET @"),

@@ -192,6 +192,9 @@ impl<'p> Draft<'p> {
     fn add(&mut self, arguments: &Arguments<'_>, input: &[u8]) -> Option<()> {
         let command = resolve(arguments).ok()?;
         check_quietly(&self.session.user, command, arguments).ok()?;
+        if command.keys != KeySpec::Scripted {
+            self.note_kind(command, arguments);
+        }
         let role = match command.name {
             "MULTI" => self.begin_transaction()?,
             "EXEC" => self.end_transaction()?,
@@ -201,7 +204,6 @@ impl<'p> Draft<'p> {
             self.append_script(arguments)?;
         } else {
             self.text.extend_from_slice(input);
-            self.note_kind(command, arguments);
         }
 
         let end = self.progress.input_bytes + input.len();
@@ -299,6 +301,10 @@ impl<'p> Draft<'p> {
     }
 
     fn add_write(&mut self, is_retryable: bool) -> Option<()> {
+        if self.progress.decides {
+            self.is_retryable = Some(false);
+            return Some(());
+        }
         if *self.is_retryable.get_or_insert(is_retryable) == is_retryable { Some(()) } else { None }
     }
 
