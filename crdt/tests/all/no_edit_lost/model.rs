@@ -424,9 +424,11 @@ impl Model {
         for token in had.iter().filter(|it| self.records.contains_key(*it) && !self.replaced.contains(*it)) {
             self.require(now.contains(token), || format!("{token} is lost"), view);
         }
+        // The exception is in the manual, under "Three writers and more".
+        let has_undos = self.log.iter().filter(|line| line.ends_with("Undo")).count() > 1;
         visit(&view.value, &mut Vec::new(), &mut |_, place| {
             let has_null = place.as_array().is_some_and(|elements| elements.contains(&Value::Null));
-            self.require(!has_null, || "nobody wrote a null element".into(), view);
+            self.require(!has_null || has_undos, || "nobody wrote a null element".into(), view);
         });
         let mut seen = BTreeSet::new();
         for (token, path) in tokens(&view.value, &Vec::new()).into_iter().filter(|it| !Self::is_listed(view, &it.1)) {

@@ -103,6 +103,17 @@ fn equal_moves_are_no_conflict() {
 }
 
 #[test]
+fn moved_element_that_a_user_has_cleared_stays() {
+    let mut docs = board();
+    shift(&mut docs[0], "todo.0", "done.0");
+    docs[0].edit(|root| root.at(&path("done.0"), |card| card.clear())).unwrap();
+    merged(&mut docs);
+    // Concurrent moves of the other card need a repair.
+    docs.iter_mut().for_each(|doc| shift(doc, "todo.0", "later.0"));
+    assert_eq!(merged(&mut docs).0["done"], json!([null]));
+}
+
+#[test]
 fn move_that_closes_a_cycle_or_takes_a_taken_member_is_undone() {
     for [first, second] in [["todo.#2.kids.0", "todo.#1.kids.0"], ["pinned", "pinned"]] {
         let mut docs = board();

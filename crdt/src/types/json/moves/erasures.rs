@@ -63,18 +63,6 @@ impl<A: Actor> Moves<'_, A> {
         Ok(true)
     }
 
-    /// Hides an element at either end of a move that has lost all its contents. It would read as `null`.
-    pub(super) fn hide_emptied_element(&self, root: &mut Edit<'_, Json<A>>) -> Result<bool, Error<A>> {
-        let is_emptied = |address: &&Address<A>| {
-            !is_member(address)
-                && self.state.is_present(address)
-                && self.state.place_at(address).is_some_and(|place| !place.shows())
-        };
-        let destinations = self.arrivals.values().map(|(address, _)| address);
-        let emptied = destinations.chain(self.all.iter().map(|it| &it.source)).find(is_emptied);
-        emptied.map_or(Ok(false), |address| root.hide(address).map(|()| true))
-    }
-
     /// Leaves out of the removed records in the journal what was erased in them before they moved to their places.
     pub(super) fn erase_in_removed_records(&self, findings: &mut Findings<A>) {
         let mut erased = findings.removed.clone();
@@ -138,9 +126,27 @@ impl<A: Actor> Moves<'_, A> {
         spared: &[(Address<A>, Note<A>)],
     ) -> Result<(), Error<A>> {
         root.erase(&self.state.part(dots))?;
+        for (destination, _) in self.arrivals.values() {
+            self.hide_if_emptied(root, destination, dots)?;
+        }
         for (address, note) in spared {
             root.hide(address)?;
             root.put_note_at(address, note)?;
+        }
+        Ok(())
+    }
+
+    /// Hides an element that shows if these dots, which leave it, are all that it has. It would read as `null`.
+    pub(super) fn hide_if_emptied(
+        &self,
+        root: &mut Edit<'_, Json<A>>,
+        address: &[Link<A>],
+        leaving: &Dots<A>,
+    ) -> Result<(), Error<A>> {
+        let is_emptied = |place: &Json<A>| place.shows() && leaving.covers(&place.cargo());
+        if !is_member(address) && self.state.is_present(address) && self.state.place_at(address).is_some_and(is_emptied)
+        {
+            root.hide(address)?;
         }
         Ok(())
     }
@@ -228,6 +234,10 @@ impl<A: Actor> Moves<'_, A> {
             let is_there = self.state.is_present(address) && self.state.place_at(address).is_some_and(Json::has_atoms);
             is_there || !self.at(address).is_empty()
         };
+        // A trail is as long as the value's later moves are many.
+        if is_last(destination) {
+            return destination.clone();
+        }
         self.trail(destination).into_iter().find(is_last).unwrap_or_else(|| destination.clone())
     }
 

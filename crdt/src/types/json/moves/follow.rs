@@ -79,6 +79,7 @@ impl<A: Actor> Moves<'_, A> {
             }
             if self.has_room(it, &way) {
                 self.carry(root, it, Load::following(it, self.state.place_at(&it.source), &cargo), findings)?;
+                self.hide_if_emptied(root, &it.source, &cargo)?;
                 changed.extend([&it.source[..], target]);
                 if !way.moves.is_empty() {
                     break;
