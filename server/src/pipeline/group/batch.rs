@@ -4,7 +4,7 @@
 //! A command behaves in a batch as it does alone, also when a node fails. Three rules ensure that:
 //!
 //! - **The writes of a batch are all retryable, or none is.** So the batch is retried exactly when each write would be. One with a
-//!   decision takes both kinds, because it is always retried, and takes effect once.
+//!   decision takes both kinds, because its reply is kept for a retry. All its writes then share the fate of that decision.
 //! - **A batch with reads needs a [confirmation](crate::pipeline::direct::own_copy).** That is their read barrier.
 //! - **Only a batch of plain writes has commands in flight behind it.** Their replies are short, and only a failure of the node
 //!   or its store fails them. Any other batch *runs alone*, so its connection can execute again whatever the coordinator has left out.

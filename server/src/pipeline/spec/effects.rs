@@ -90,7 +90,7 @@ pub(crate) fn is_idempotent(call: &[u8]) -> bool {
 }
 
 /// The commands that change a part of a string. A proposal would carry all of it.
-const PATCHES: [&str; 5] = ["APPEND", "SETRANGE", "SETBIT", "BITFIELD", "PFADD"];
+pub(crate) const PATCHES: [&str; 5] = ["APPEND", "SETRANGE", "SETBIT", "BITFIELD", "PFADD"];
 
 /// Returns whether the cost of an encoded call stays about the same in a proposal. One that stores a computed key may need a job.
 pub(crate) fn may_be_proposed(call: &[u8], is_short: &dyn Fn(&[u8]) -> bool) -> bool {

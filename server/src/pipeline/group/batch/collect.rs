@@ -16,7 +16,7 @@ use crate::pipeline::group::call::Agreement;
 use crate::pipeline::group::{Group, Work};
 use crate::pipeline::limits::check_name;
 use crate::pipeline::session::{Replies, Session};
-use crate::pipeline::spec::effects::has_condition;
+use crate::pipeline::spec::effects::{PATCHES, has_condition};
 use crate::pipeline::spec::flags::Flags;
 use crate::pipeline::spec::registry::{find, resolve};
 use crate::pipeline::spec::route::Rounds;
@@ -165,6 +165,8 @@ struct Draft<'p> {
     home: Option<(PartitionId, Vec<u8>)>,
     /// Whether its writes are retryable, once it has one.
     is_retryable: Option<bool>,
+    /// Whether it has one of the [`PATCHES`].
+    has_patch: bool,
     parts: Vec<Part>,
     text: Vec<u8>,
     transaction: Option<Transaction>,
@@ -181,6 +183,7 @@ impl<'p> Draft<'p> {
             progress: Progress { header, ..Progress::default() },
             home: None,
             is_retryable: None,
+            has_patch: false,
             parts: Vec::with_capacity(USUAL_COMMANDS),
             text: Vec::with_capacity(bytes),
             transaction: None,
@@ -231,6 +234,7 @@ impl<'p> Draft<'p> {
             self.order_ttls(role, &keys)?;
         }
         let is_blind = command.has(Flags::BLIND_WRITE) && !has_condition(command, arguments);
+        self.has_patch |= PATCHES.contains(&command.name);
         let header = &mut self.progress.header;
         header.is_blind &= is_blind;
         header.adds_data |= command.denies_oom(arguments);
@@ -301,7 +305,7 @@ impl<'p> Draft<'p> {
     }
 
     fn add_write(&mut self, is_retryable: bool) -> Option<()> {
-        if self.progress.decides {
+        if self.progress.decides && !self.has_patch {
             self.is_retryable = Some(false);
             return Some(());
         }
