@@ -71,7 +71,8 @@ def main() -> None:
     for index, (label, color) in enumerate(SERIES):
         print(text(PANEL - 60 + 120 * index, 18, f"● {label}", color=color))
     print(*panel(0, "Throughput, relative to Redis: right is better", [0.25, 0.5, 1, 2], throughput), sep="\n")
-    print(*panel(PANEL, "CPU time, relative to Redis: left is better", [1, 2, 5, 10, 20, 50, 100], applications), sep="\n")
+    ticks = [0.5, 1, 2, 5, 10, 20, 50, 100]
+    print(*panel(PANEL, "CPU time, relative to Redis: left is better", ticks, applications), sep="\n")
     print("</svg>")
 
 
