@@ -188,9 +188,11 @@ impl<'j, A: Actor> Search<'j, A> {
         if is_removed {
             let edits = place.edits_among(&place.dots());
             let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.edits));
-            // A listed value may name edits that it does not show, and that have surfaced since.
-            let is_other = place.has_atoms() && !values.is_empty() && !values.contains(&place.to_value());
-            if is_other || (place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits())) {
+            let has_unlisted_edits =
+                place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits());
+            // A note may claim edits that a sibling hid in its value. They show here once that sibling is gone.
+            let differs_from_listed = place.has_atoms() && !values.is_empty() && !values.contains(&place.to_value());
+            if has_unlisted_edits || differs_from_listed {
                 values.push(place.to_value());
             }
             if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty())) {

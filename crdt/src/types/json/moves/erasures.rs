@@ -136,7 +136,7 @@ impl<A: Actor> Moves<'_, A> {
         Ok(())
     }
 
-    /// Hides an element that shows if these dots, which leave it, are all that it has. It would read as `null`.
+    /// Hides an element that loses all its dots. Otherwise it would stay in its array as `null`.
     pub(super) fn hide_if_emptied(
         &self,
         root: &mut Edit<'_, Json<A>>,
@@ -234,7 +234,7 @@ impl<A: Actor> Moves<'_, A> {
             let is_there = self.state.is_present(address) && self.state.place_at(address).is_some_and(Json::has_atoms);
             is_there || !self.at(address).is_empty()
         };
-        // A trail is as long as the value's later moves are many.
+        // Most arrivals end here, which saves a walk through all later moves of the value.
         if is_last(destination) {
             return destination.clone();
         }

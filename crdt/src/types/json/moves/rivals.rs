@@ -79,9 +79,12 @@ impl<A: Actor> Moves<'_, A> {
         let is_shared = |place: &&Json<A>| is_member(member) && overlaps(&place.id_dots(), copy);
         let Some(place) = self.state.place_at(member).filter(is_shared) else { return Ok(()) };
         let other_id = place.id_dots().minus(copy);
+        if other_id.is_empty() {
+            return Ok(());
+        }
         let is_by_others = |dot: &Dot<A>| other_id.dots().all(|id| id.actor != dot.actor);
         let edits: Dots<A> = place.edits_among(&place.cargo().minus(copy)).dots().filter(is_by_others).collect();
-        let Some(witness) = edits.dots().next().filter(|_| !other_id.is_empty()) else { return Ok(()) };
+        let Some(witness) = edits.dots().next() else { return Ok(()) };
         root.list_version(&Version { address: member.clone(), witness, cause: SUCCESSOR, edits, value: None }).map(drop)
     }
 
