@@ -89,6 +89,7 @@ impl<A: Actor> Moves<'_, A> {
         root: &mut Edit<'_, Json<A>>,
         journal: &Journal<A>,
     ) -> Result<bool, Error<A>> {
+        let unknown = Removed::of(Json::default());
         let mut last_listed: Option<&[Link<A>]> = None;
         for (key, removed) in &journal.records {
             let [Link::Item(root_dot), address @ ..] = &key[..] else { continue };
@@ -97,7 +98,8 @@ impl<A: Actor> Moves<'_, A> {
             if self.state.fields.atoms.get(root_dot).is_some()
                 && !is_inside_listed
                 && let Some(place) = self.state.place_of_removed_record(address)
-                && root.list_removed_record(address, place, removed)?
+                && let is_other = self.has_followers_of_other_value(address, place, &removed.contents)
+                && root.list_removed_record(address, place, if is_other { &unknown } else { removed })?
             {
                 last_listed = Some(address);
             }
@@ -111,7 +113,7 @@ impl<A: Actor> Moves<'_, A> {
                 && place.is_object()
                 && place.id().is_none()
                 && place.spared_dots().intersection(&place.dots()).is_empty()
-                && root.list_removed_record(address, place, &Removed::of(Json::default()))?
+                && root.list_removed_record(address, place, &unknown)?
             {
                 return Ok(true);
             }
@@ -121,14 +123,11 @@ impl<A: Actor> Moves<'_, A> {
 }
 
 impl<A: Actor> Edit<'_, Json<A>> {
-    /// Removes the value, for another to take its place. A removed record that is listed in a place which does not show stays,
-    /// as the writer does not see it.
+    /// Removes the value, for another to take its place. The conflicts in a place that does not show stay, as the writer has not
+    /// seen them.
     pub(super) fn clear_value(&mut self) -> Result<(), Error<A>> {
-        let mut has_note = false;
-        if let Some(hidden) = self.base.filter(|place| !place.shows()) {
-            hidden.each_open_place(&mut |_, place, _| has_note |= place.has_note(Kind::Listed));
-        }
-        if has_note && !self.current().shows() { Ok(()) } else { self.clear() }
+        let has_conflicts = self.base.is_some_and(|place| !place.shows() && !place.find_conflicts(true).is_empty());
+        if has_conflicts && !self.current().shows() { Ok(()) } else { self.clear() }
     }
 
     fn list_removed_record(

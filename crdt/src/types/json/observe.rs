@@ -328,7 +328,13 @@ impl<'o, A: Actor> Observer<'o, A> {
         if !scope.is_following {
             self.edit_of_replaced_value(ours, theirs);
         }
-        for (_, note) in ours.notes(&[Kind::Kept]).into_iter().filter(|(dot, _)| !merge.theirs.contains(dot)) {
+        let (known, unseen): (Vec<_>, Vec<_>) =
+            ours.notes(&[Kind::Kept]).into_iter().partition(|(dot, _)| merge.theirs.contains(dot));
+        for (_, note) in unseen {
+            // Two replicas may make the same rewrite. The sender then lacks the replaced dots because of its own.
+            if known.iter().any(|(_, twin)| twin.dots == note.dots && twin.pairs == note.pairs) {
+                continue;
+            }
             let rewrite = Rewrite::of(note);
             if overlaps(&rewrite.replaced, merge.theirs) && !overlaps(&rewrite.void_without, merge.gone()) {
                 // Those that are live beside the note have followed a move, and a repair erases them for the rewrite.

@@ -144,12 +144,18 @@ fn edits_through_two_nodes_leave_no_fragment() {
 #[test]
 #[ignore = "long: many steps"]
 fn rare_runs_that_once_failed_hold() {
-    for seed in [251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104, 5557, 6297, 7611, 8660, 8995] {
-        Model::new(seed, Edits::All).run(&mut Nodes::new(seed));
-    }
-    for seed in [224, 245, 293, 327, 517, 520, 975, 990, 1002, 1186, 1192, 1910, 444, 481, 4560, 6008, 6105, 6222, 7766]
-    {
-        Model::new(seed, Edits::Keyed).run(&mut Nodes::new(seed));
+    const ALL: &[u64] = &[
+        251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104, 5557, 6297, 6997, 7335, 7611, 8660,
+        8995, 9789, 10612, 14296,
+    ];
+    const KEYED: &[u64] = &[
+        224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1910, 3022, 4560, 6008, 6105, 6222, 7766,
+        9773, 11262, 11499, 11707, 12210, 12638,
+    ];
+    for (edits, seeds) in [(Edits::All, ALL), (Edits::Keyed, KEYED)] {
+        for &seed in seeds {
+            Model::new(seed, edits).run(&mut Nodes::new(seed));
+        }
     }
 }
 

@@ -126,8 +126,14 @@ impl<A: Actor> Moves<'_, A> {
         spared: &[(Address<A>, Note<A>)],
     ) -> Result<(), Error<A>> {
         root.erase(&self.state.part(dots))?;
-        for (destination, _) in self.arrivals.values() {
-            self.hide_if_emptied(root, destination, dots)?;
+        let mut touched = Vec::new();
+        self.state.each_place_with(dots, &mut |address, place, _| {
+            if dots.covers(&place.atom_dots()) {
+                touched.push(address.to_vec());
+            }
+        });
+        for address in touched {
+            self.hide_if_emptied(root, &address, dots)?;
         }
         for (address, note) in spared {
             root.hide(address)?;

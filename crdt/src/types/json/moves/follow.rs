@@ -8,12 +8,13 @@ use std::cmp::Reverse;
 use causal::{Actor, Dot};
 
 use crate::btree::BTreeSet;
-use crate::kernel::renaming::{FIRST_DERIVED, Renaming, from_counter};
+use crate::kernel::renaming::{FIRST_DEFAULT, FIRST_DERIVED, Renaming, from_counter};
 use crate::kernel::repair::{Address, Findings, Link, Version};
 use crate::types::json::Json;
 use crate::types::json::copy::{Copy, Layout};
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::notes::Departure;
+use crate::types::json::notes::Kind;
 use crate::types::json::notes::conflicts::SUCCESSOR;
 use crate::types::json::places::is_member;
 use crate::{DotStore as _, Edit, Error};
@@ -112,6 +113,19 @@ impl<A: Actor> Moves<'_, A> {
         Ok(false)
     }
 
+    /// Returns whether the edits at a member have followed another value there than the record that was removed from it.
+    pub(crate) fn has_followers_of_other_value(&self, member: &[Link<A>], place: &Json<A>, record: &Json<A>) -> bool {
+        let mut edits = place.cargo();
+        for note in place.unresolved(Kind::Listed) {
+            edits.union(&note.edits);
+        }
+        let mut arrived = self.all.iter().filter(|it| self.destination(it.id()).is_some_and(|target| target == member));
+        arrived.any(|it| {
+            let brought = self.brought_by(it);
+            overlaps(&brought, &edits) && !overlaps(&brought, &record.id_dots())
+        })
+    }
+
     /// Undoes the latest of some moves, each of which has put its value into that of the next.
     fn break_cycle(
         &self,
@@ -151,13 +165,32 @@ impl<A: Actor> Moves<'_, A> {
                 own.union(dots);
             }
         }
+        // After a cycle, the value that has moved into this one stays. A node that loads both moves finds it unseen again.
+        if it.has_come_back && !own.is_empty() {
+            for (address, _) in self.arrivals.values().filter(|(address, _)| address.len() > it.source.len()) {
+                if let Some(inside) = address.strip_prefix(&it.source[..]) {
+                    own = own.minus(&source.element_dots(inside));
+                    own = own.minus(&source.place_at(inside).map(Json::dots).unwrap_or_default());
+                }
+            }
+        }
         // A value that has made way for another takes along what was there before that one arrived.
         for (id, dots) in &findings.displaced {
             if it.note.displaced_by.contains(id) && overlaps(dots, &it.note.taken) {
                 own.union(&dots.minus(&self.other_values_at_source(it)));
             }
         }
-        if own.is_empty() { own } else { source.cargo().intersection(&own) }
+        if own.is_empty() {
+            return own;
+        }
+        // Whoever has put another record here has meant that one with all later edits.
+        let other_id = source.id_dots().minus(&own).minus(&it.carried);
+        let mut own = source.cargo().intersection(&own);
+        for id in other_id.dots().filter(|id| id.counter < FIRST_DEFAULT) {
+            let later: Dots<A> = own.dots().filter(|dot| dot.actor == id.actor && dot.counter > id.counter).collect();
+            own = own.minus(&later);
+        }
+        own
     }
 
     /// Returns the dots that have followed a move's value to its source, if any are there. Their repair had not seen it move on.
@@ -297,7 +330,12 @@ impl<A: Actor> Moves<'_, A> {
         } else {
             needed = needed.minus(&source.resets());
         }
-        load.note.taken.union(&source.hidden_ids());
+        let mut hidden_ids = source.hidden_ids();
+        // A member may have got another value since, whose removed elements stay.
+        if load.note.is_follower && is_member(&it.source) {
+            hidden_ids = hidden_ids.intersection(&source.part(load.dots).hidden_ids());
+        }
+        load.note.taken.union(&hidden_ids);
         let news = from_counter(&renaming.dots(&needed), FIRST_DERIVED).minus(self.seen);
         // An anchor that belongs to another value is a tombstone in the copy.
         findings.removed.union(&renaming.dots(&needed.intersection(&staying)).intersection(&news));

@@ -65,7 +65,9 @@ impl<A: Actor> Removed<A> {
 
     /// Returns those dots of another version of the element that were erased in this one.
     pub(crate) fn erased_among(&self, dots: &Dots<A>) -> Dots<A> {
-        dots.intersection(&self.seen).minus(&self.contents.dots()).minus(&self.contents.hidden_ids())
+        let missing = dots.intersection(&self.seen).minus(&self.contents.dots());
+        // What had moved out of it has left tombstones too.
+        missing.minus(&self.contents.hidden_ids()).minus(&self.contents.carried_dots())
     }
 }
 
