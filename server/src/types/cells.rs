@@ -56,7 +56,7 @@ pub(crate) fn export_with(
     node: &Host,
     documents: &Documents,
 ) -> Result<Page, Failure> {
-    let found = keys.read(key, &Read::Cells(vec![CellId::value(), additions::cell()]))?;
+    let found = keys.read(key, &additions::read_with_value())?;
     let mut cells = Vec::new();
     let mut bytes = 0;
     let mut is_full = false;
@@ -74,7 +74,7 @@ pub(crate) fn export_with(
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
             // A copy starts a history of its own.
-            if kind == CellKind::Note && name == additions::NOTE {
+            if kind == CellKind::Note && additions::is_note(name) {
                 return ControlFlow::Continue(());
             }
             if kind == CellKind::Note && document::is_note(name) && !(has_document && name == document::DEVICES) {

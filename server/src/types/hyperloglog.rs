@@ -117,7 +117,7 @@ fn additions_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<Additions>, Re
     if keys.is_stand_in() {
         return Ok(None);
     }
-    Ok(Some(Additions::of(&keys.read(key, &Read::Cells(vec![additions::cell()]))?)))
+    Ok(Some(Additions::read(key, keys)?))
 }
 
 /// Returns whether a removal of the key may be happening beyond this node's reach.
@@ -232,8 +232,7 @@ fn with_sketches(
     if let Some(partition) = partitions.find(|it| !node.sees_owner(*it)) {
         return refusal(&no_owner(partition, node), node).into();
     }
-    let read =
-        |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value(), additions::cell()])));
+    let read = |key| request(session, node, key, Operation::Read(additions::read_with_value()));
     try_ask(arguments.skip(1).map(read).collect(), move |answers, node| {
         if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
             return Reply::wrong_type().into();

@@ -97,6 +97,7 @@ mod scripts;
 mod sessions;
 mod shared_cluster;
 mod show;
+mod sketches;
 mod slot_moves;
 mod slow_commands;
 mod slow_disk;

@@ -236,7 +236,12 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         // A large string stays a stub for the writes that do not need its bytes.
-        if !matches!(write, Write::Set(_) | Write::RemoveKey | Write::Put(..)) {
+        let needs_value = match write {
+            Write::Set(_) | Write::RemoveKey | Write::Put(..) => false,
+            Write::PutObserved(id, ..) | Write::RemoveObserved(id, _) => id.kind != CellKind::Note,
+            _ => true,
+        };
+        if needs_value {
             open.restore_value();
         }
         match write {

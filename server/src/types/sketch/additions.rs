@@ -8,22 +8,27 @@
 //!   no removal can be concurrent with it.
 //!
 //! If a sketch has outlived its anchor, only the additions that are left count. The next write stores that result.
+//!
+//! Each `PFADD` reads that note, and rewrites it if it changes a register. To keep it small, the registers of a burst or of a large
+//! command go to a second note, the *overflow*. The same write leaves an addition in the first, which so tells of all orphans.
 
 use std::cmp::Reverse;
 
 use crdt::reading;
 use crdt::rules::number;
-use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Observed, Write};
+use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Observed, Read, Write};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::sketch::Sketch;
 
-pub(crate) const NOTE: &[u8] = b"h";
+const NOTE: &[u8] = b"h";
+const OVERFLOW: &[u8] = b"H";
 
-/// Beyond either limit a new addition absorbs the latest. A removal that has seen only those then leaves their elements too.
+/// Beyond this number a new addition absorbs others. A removal that has seen only those then leaves their elements too.
 const MAX_ADDITIONS: usize = 8;
-const MAX_BYTES: usize = 4 * 1024;
+/// The registers of a larger addition go to the overflow.
+const MAX_BYTES: usize = 192;
 
 #[derive(Serialize, Deserialize)]
 enum Sibling {
@@ -44,33 +49,60 @@ struct Addition {
     registers: ByteString,
 }
 
-pub(crate) fn cell() -> CellId {
-    CellId { kind: CellKind::Note, name: NOTE.to_vec() }
+fn cell(name: &[u8]) -> CellId {
+    CellId { kind: CellKind::Note, name: name.to_vec() }
 }
 
-/// The note of a key.
+/// Returns whether a note of a key is one of a sketch.
+pub(crate) fn is_note(name: &[u8]) -> bool {
+    name == NOTE || name == OVERFLOW
+}
+
+/// Returns the read of all that decides which sketches count.
+pub(crate) fn read_with_value() -> Read {
+    Read::Cells(vec![CellId::value(), cell(NOTE), cell(OVERFLOW)])
+}
+
+/// The notes of a key.
 #[derive(Default)]
 pub(crate) struct Additions {
     anchors: Vec<Anchor>,
     /// The latest first.
-    all: Vec<(Dot, Addition)>,
+    recent: Vec<(Dot, Addition)>,
+    overflow: Vec<(Dot, Addition)>,
+}
+
+/// Returns the siblings of a note, the latest first.
+fn siblings_of(found: &Found, name: &[u8]) -> impl Iterator<Item = (Dot, Sibling)> {
+    // Equal entries are listed too, because a write must replace each of them.
+    let mut entries: Vec<_> = found.cell(&cell(name)).into_iter().flat_map(|cell| cell.live.iter()).collect();
+    entries.sort_by_key(|(dot, entry)| Reverse((entry.at, **dot)));
+    // One that does not decode is of a later release.
+    entries.into_iter().filter_map(|(dot, entry)| Some((*dot, postcard::from_bytes(number::value(dot, entry)?).ok()?)))
 }
 
 impl Additions {
     pub(crate) fn of(found: &Found) -> Self {
         let mut additions = Self::default();
-        // Equal entries are listed too, because a write must replace each of them.
-        let mut entries: Vec<_> = found.cell(&cell()).into_iter().flat_map(|cell| cell.live.iter()).collect();
-        entries.sort_by_key(|(dot, entry)| Reverse((entry.at, **dot)));
-        for (dot, entry) in entries {
-            match postcard::from_bytes(number::value(dot, entry).unwrap_or_default()) {
-                Ok(Sibling::Anchor(anchor)) => additions.anchors.push(anchor),
-                Ok(Sibling::Addition(addition)) => additions.all.push((*dot, addition)),
-                // It is of a later release.
-                Err(_) => {}
+        for (name, list) in [(NOTE, &mut additions.recent), (OVERFLOW, &mut additions.overflow)] {
+            for (dot, sibling) in siblings_of(found, name) {
+                match sibling {
+                    Sibling::Anchor(anchor) => additions.anchors.push(anchor),
+                    Sibling::Addition(addition) => list.push((dot, addition)),
+                }
             }
         }
         additions
+    }
+
+    /// Reads what a write needs. That includes the overflow only if there are orphans.
+    pub(crate) fn read(key: &[u8], keys: &Keys<'_, '_>) -> Result<Self, Failure> {
+        let additions = Self::of(&keys.read(key, &Read::Cells(vec![cell(NOTE)]))?);
+        if additions.has_orphans() { Ok(Self::of(&keys.read(key, &read_with_value())?)) } else { Ok(additions) }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Addition> {
+        self.recent.iter().chain(&self.overflow).map(|(_, addition)| addition)
     }
 
     fn is_orphan(&self, addition: &Addition) -> bool {
@@ -79,7 +111,7 @@ impl Additions {
 
     /// Returns whether the key was removed beside an addition.
     pub(crate) fn has_orphans(&self) -> bool {
-        self.all.iter().any(|(_, addition)| self.is_orphan(addition))
+        self.all().any(|addition| self.is_orphan(addition))
     }
 
     /// Returns the sketches that count, given the siblings of the key's value.
@@ -90,16 +122,15 @@ impl Additions {
         let mut surviving = Vec::new();
         for sibling in siblings {
             let hash = xxh3_64(&sibling);
-            let writers: Vec<&Addition> =
-                self.all.iter().map(|(_, it)| it).filter(|it| it.result_hash == hash).collect();
+            let writers: Vec<&Addition> = self.all().filter(|it| it.result_hash == hash).collect();
             let has_anchor = self.anchors.iter().any(|anchor| anchor.result_hash == hash);
             if has_anchor || writers.is_empty() || !writers.iter().all(|writer| self.is_orphan(writer)) {
                 surviving.push(sibling);
                 continue;
             }
             // The side that has not seen the removal may have united several generations.
-            let orphans = self.all.iter().filter(|(_, addition)| self.is_orphan(addition));
-            surviving.extend(orphans.map(|(_, addition)| addition.registers.0.clone()));
+            let orphans = self.all().filter(|addition| self.is_orphan(addition));
+            surviving.extend(orphans.map(|addition| addition.registers.0.clone()));
         }
         surviving
     }
@@ -112,42 +143,84 @@ impl Additions {
         key: &[u8],
         keys: &mut Keys<'_, '_>,
     ) -> Result<(), Failure> {
-        let mut replaced = Observed::default();
-        let mut kept = Vec::new();
-        for (dot, addition) in &self.all {
-            if self.is_orphan(addition) || keys.is_settled(dot) {
+        let (mut replaced, kept) = self.split_off_obsolete(&self.recent, keys);
+        // The overflow is no newer than these, so it may have obsolete additions too.
+        if kept.len() < self.recent.len() {
+            self.write_overflow(None, key, keys)?;
+        }
+        // No removal can take a new anchor and leave its sketch, so that needs no addition.
+        let Some(&Anchor { generation, .. }) = self.anchors.first() else {
+            let generation = xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0);
+            return put(NOTE, &Sibling::Anchor(Anchor { generation, result_hash }), replaced, key, keys);
+        };
+        if kept.len() >= MAX_ADDITIONS {
+            for (dot, addition) in kept {
                 replaced.context.insert(*dot);
-            } else {
-                kept.push((dot, &addition.registers.0));
+                added.join(&addition.sketch());
             }
         }
-        let kept_bytes: usize = kept.iter().map(|(_, registers)| registers.len()).sum();
-        if kept_bytes <= MAX_BYTES {
-            kept.truncate(kept.len().saturating_sub(MAX_ADDITIONS - 1));
+        let mut addition = Addition { generation, result_hash, registers: added.to_bytes().into() };
+        if addition.registers.0.len() > MAX_BYTES {
+            let registers = added.of_elements(std::iter::empty()).to_bytes().into();
+            let large = std::mem::replace(&mut addition, Addition { generation, result_hash, registers });
+            self.write_overflow(Some(large), key, keys)?;
         }
-        // Only those of about its own size, so that a burst of small commands does not encode a large sketch each time.
-        let mut added_bytes = added.to_bytes().len();
-        for (dot, registers) in kept {
-            if registers.len() > 2 * added_bytes {
+        put(NOTE, &Sibling::Addition(addition), replaced, key, keys)
+    }
+
+    /// Drops the obsolete additions of the overflow, and adds a new one if there is one.
+    fn write_overflow(&self, new: Option<Addition>, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        let stored = Self::of(&keys.read(key, &Read::Cells(vec![cell(OVERFLOW)]))?).overflow;
+        let (mut replaced, kept) = self.split_off_obsolete(&stored, keys);
+        let Some(mut new) = new else {
+            if kept.len() < stored.len() {
+                keys.write(key, &Write::RemoveObserved(cell(OVERFLOW), Box::new(replaced)))?;
+            }
+            return Ok(());
+        };
+        // It absorbs only those of about its own size, so the older and larger ones keep their dots, and can settle.
+        let absorbable = kept.len().saturating_sub(MAX_ADDITIONS - 1);
+        let mut union = new.sketch();
+        let mut bytes = new.registers.0.len();
+        for (dot, addition) in &kept[..absorbable] {
+            if addition.registers.0.len() > 2 * bytes {
                 break;
             }
-            added_bytes += registers.len();
+            bytes += addition.registers.0.len();
             replaced.context.insert(*dot);
-            added.join(&Sketch::union([&registers[..]]));
+            union.join(&addition.sketch());
         }
-
-        // No removal can take a new anchor and leave its sketch, so that needs no addition.
-        let sibling = match self.anchors.first() {
-            Some(&Anchor { generation, .. }) => {
-                Sibling::Addition(Addition { generation, result_hash, registers: added.to_bytes().into() })
-            }
-            None => Sibling::Anchor(Anchor {
-                generation: xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0),
-                result_hash,
-            }),
-        };
-        keys.write(key, &Write::PutObserved(cell(), vec![encode(&sibling)], Box::new(replaced))).map(drop)
+        new.registers = union.to_bytes().into();
+        put(OVERFLOW, &Sibling::Addition(new), replaced, key, keys)
     }
+
+    /// Returns the dots of the orphans and of the additions that no removal can be concurrent with any more, and the other additions.
+    fn split_off_obsolete<'a>(
+        &self,
+        additions: &'a [(Dot, Addition)],
+        keys: &Keys<'_, '_>,
+    ) -> (Observed, Vec<&'a (Dot, Addition)>) {
+        let mut obsolete = Observed::default();
+        let mut kept = Vec::new();
+        for entry @ (dot, addition) in additions {
+            if self.is_orphan(addition) || keys.is_settled(dot) {
+                obsolete.context.insert(*dot);
+            } else {
+                kept.push(entry);
+            }
+        }
+        (obsolete, kept)
+    }
+}
+
+impl Addition {
+    fn sketch(&self) -> Sketch {
+        Sketch::union([&self.registers.0[..]])
+    }
+}
+
+fn put(name: &[u8], sibling: &Sibling, replaced: Observed, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    keys.write(key, &Write::PutObserved(cell(name), vec![encode(sibling)], Box::new(replaced))).map(drop)
 }
 
 /// Returns the one value that a copy of a key gets, if the key is a sketch that has yet to be merged. The copy has neither its
