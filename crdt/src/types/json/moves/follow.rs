@@ -122,7 +122,8 @@ impl<A: Actor> Moves<'_, A> {
         let mut arrived = self.all.iter().filter(|it| self.destination(it.id()).is_some_and(|target| target == member));
         arrived.any(|it| {
             let brought = self.brought_by(it);
-            overlaps(&brought, &edits) && !overlaps(&brought, &record.id_dots())
+            let is_of_record = overlaps(&brought, &record.id_dots()) || overlaps(&brought, &record.atom_dots());
+            overlaps(&brought, &edits) && !is_of_record
         })
     }
 
