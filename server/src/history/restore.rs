@@ -28,7 +28,7 @@ pub(super) fn values_of(live: &Cell) -> Vec<ByteString> {
 /// Writes the cells of a read again, with their siblings. A field whose TTL has passed is left out.
 pub(super) fn put_cells(key: &[u8], mut old: Found, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
     // A sketch without its additions counts as it is.
-    old.cells.retain(|(id, _)| id.kind != CellKind::Note || !additions::is_note(&id.name));
+    old.cells.retain(|(id, _)| !additions::is_note(id.kind, &id.name));
     let is_of_stream = |(id, _): &mut (CellId, CellState)| {
         matches!(id.kind, CellKind::Entry | CellKind::Note) && !is_document_cell(id)
     };

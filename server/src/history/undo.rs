@@ -23,6 +23,7 @@ use crate::history::undo::ttls::{FieldTtl, expiry_without_undone, without_ttl};
 use crate::pipeline::Host;
 use crate::pipeline::arguments::Arguments;
 use crate::pipeline::error::{Done, Refused};
+use crate::types::sketch::additions;
 
 pub(super) use timeline::{Choice, Timeline, flushes_of};
 
@@ -70,8 +71,10 @@ struct Trail<'e> {
 
 fn trails(events: &[Event]) -> BTreeMap<&CellId, Trail<'_>> {
     let mut trails = BTreeMap::<_, Trail<'_>>::new();
+    // An undone addition to a sketch may have absorbed kept ones, so those notes stay as they are.
+    let has_trail = |OldCell { id, .. }: &&OldCell| !is_document_cell(id) && !additions::is_note(id.kind, &id.name);
     for Event { entry, is_kept, .. } in events {
-        for old @ OldCell { id, live, added, untouched } in entry.cells.iter().filter(|it| !is_document_cell(&it.id)) {
+        for old @ OldCell { id, live, added, untouched } in entry.cells.iter().filter(has_trail) {
             let trail = trails.entry(id).or_default();
             trail.field_ttl.go_back(old, entry.at, *is_kept);
             match (is_kept, added) {

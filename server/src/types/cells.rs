@@ -74,7 +74,7 @@ pub(crate) fn export_with(
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
             // A copy starts a history of its own.
-            if kind == CellKind::Note && additions::is_note(name) {
+            if additions::is_note(kind, name) {
                 return ControlFlow::Continue(());
             }
             if kind == CellKind::Note && document::is_note(name) && !(has_document && name == document::DEVICES) {

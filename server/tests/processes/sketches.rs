@@ -1,4 +1,4 @@
-//! A burst of `PFADD`s in a cluster: what it costs, and what is left of it beside a `DEL`.
+//! A burst of `PFADD`s in a cluster, beside a `DEL`.
 
 use std::ops::Range;
 
@@ -25,13 +25,17 @@ fn deletion_leaves_the_elements_of_a_concurrent_burst_or_large_command() {
     let mut client = b.client();
     for key in ["burst", "large"] {
         add_all(&mut client, key, 0..1_000);
+        // The deletion sees these additions, and the burst must not carry them along.
+        add_each(&mut client, key, 5_000..5_005);
     }
     add_all(&mut client, "expected", 1_000..2_000);
     until_synced(&[&a, &b, &c]);
 
     a.client().run_all("DOT.FAULT CUT a; DEL burst; DEL large");
     // Until the others miss the node, they do not record an element that changes no register.
-    client.until("INFO", |info| info.lines().any(|line| matches!(line.trim(), "alive:b,c" | "alive:c,b")));
+    for node in [&b, &c] {
+        node.client().until("INFO", |info| info.lines().any(|line| matches!(line.trim(), "alive:b,c" | "alive:c,b")));
+    }
     add_each(&mut client, "burst", 1_000..2_000);
     add_all(&mut client, "large", 1_000..2_000);
     client.run("DOT.FAULT HEAL");
@@ -46,6 +50,6 @@ fn deletion_leaves_the_elements_of_a_concurrent_burst_or_large_command() {
         // The next write stores the result, and needs the additions no more.
         client.run(&format!("PFADD {key} 1000"));
         assert_eq!(client.run(&format!("PFCOUNT {key}")), expected, "{key} after a write");
-        assert!(!client.run(&format!("DOT.EXPLAIN {key}")).contains("note H"));
+        client.until(&format!("DOT.EXPLAIN {key}"), |cells| !cells.contains("note H"));
     }
 }

@@ -10,7 +10,7 @@
 //! If a sketch has outlived its anchor, only the additions that are left count. The next write stores that result.
 //!
 //! Each `PFADD` reads that note, and rewrites it if it changes a register. To keep it small, the registers of a burst or of a large
-//! command go to a second note, the *overflow*. The same write leaves an addition in the first, which so tells of all orphans.
+//! command go to a second note, the *overflow*. The same write leaves an empty addition in the first, so a removal makes an orphan there too.
 
 use std::cmp::Reverse;
 
@@ -25,7 +25,7 @@ use crate::types::sketch::Sketch;
 const NOTE: &[u8] = b"h";
 const OVERFLOW: &[u8] = b"H";
 
-/// Beyond this number a new addition absorbs others. A removal that has seen only those then leaves their elements too.
+/// Beyond this number a new addition absorbs the latest. A removal that has seen only those then leaves their elements too.
 const MAX_ADDITIONS: usize = 8;
 /// The registers of a larger addition go to the overflow.
 const MAX_BYTES: usize = 192;
@@ -53,9 +53,9 @@ fn cell(name: &[u8]) -> CellId {
     CellId { kind: CellKind::Note, name: name.to_vec() }
 }
 
-/// Returns whether a note of a key is one of a sketch.
-pub(crate) fn is_note(name: &[u8]) -> bool {
-    name == NOTE || name == OVERFLOW
+/// Returns whether a cell is one of the notes of a sketch.
+pub(crate) fn is_note(kind: CellKind, name: &[u8]) -> bool {
+    kind == CellKind::Note && (name == NOTE || name == OVERFLOW)
 }
 
 /// Returns the read of all that decides which sketches count.
@@ -153,11 +153,9 @@ impl Additions {
             let generation = xxh3_64(&encode(&(keys.next_dot(), keys.now_ms())).0);
             return put(NOTE, &Sibling::Anchor(Anchor { generation, result_hash }), replaced, key, keys);
         };
-        if kept.len() >= MAX_ADDITIONS {
-            for (dot, addition) in kept {
-                replaced.context.insert(*dot);
-                added.join(&addition.sketch());
-            }
+        for (dot, addition) in absorbable(&kept) {
+            replaced.context.insert(*dot);
+            added.join(&addition.sketch());
         }
         let mut addition = Addition { generation, result_hash, registers: added.to_bytes().into() };
         if addition.registers.0.len() > MAX_BYTES {
@@ -179,10 +177,9 @@ impl Additions {
             return Ok(());
         };
         // It absorbs only those of about its own size, so the older and larger ones keep their dots, and can settle.
-        let absorbable = kept.len().saturating_sub(MAX_ADDITIONS - 1);
         let mut union = new.sketch();
         let mut bytes = new.registers.0.len();
-        for (dot, addition) in &kept[..absorbable] {
+        for (dot, addition) in absorbable(&kept) {
             if addition.registers.0.len() > 2 * bytes {
                 break;
             }
@@ -211,6 +208,11 @@ impl Additions {
         }
         (obsolete, kept)
     }
+}
+
+/// Returns the latest additions, as far as they leave no room for a new one. A removal has most likely seen the oldest.
+fn absorbable<T>(latest_first: &[T]) -> &[T] {
+    &latest_first[..latest_first.len().saturating_sub(MAX_ADDITIONS - 1)]
 }
 
 impl Addition {
