@@ -9,6 +9,7 @@ mod netsplits;
 mod new_installs;
 mod renames;
 mod sets;
+mod shrink;
 mod steps;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crdt::prelude::*;
 use crdt::{Memory, Options};
 
 use crate::hub::Node;
-use model::{Edits, Model, Step, View, World, defaults};
+use model::{Edits, Step, View, World, defaults};
 
 const START_MS: u64 = 1_800_000_000_000;
 
@@ -215,7 +216,7 @@ impl World for Devices {
 }
 
 fn check<W: World>(new_world: fn(u64) -> W, edits: Edits, runs: u64) {
-    seeds::range(runs).for_each(|seed| Model::new(seed, edits).run(&mut new_world(seed)));
+    seeds::range(runs).for_each(|seed| shrink::run(seed, edits, new_world));
 }
 
 #[test]
@@ -233,12 +234,17 @@ fn every_edit_of_devices_shows_or_was_replaced_or_is_listed() {
 #[ignore = "long: many steps"]
 fn rare_runs_that_once_lost_an_edit_hold() {
     for seed in [175, 245, 614, 860, 1573, 1600, 1971, 2615, 4300] {
-        Model::new(seed, Edits::All).run(&mut Peers::new(seed));
+        shrink::run(seed, Edits::All, Peers::new);
     }
-    for seed in [36, 454, 599, 1152, 1197, 1659, 2200, 2214, 2615, 2905, 2995, 3320, 4278] {
-        Model::new(seed, Edits::All).run(&mut Devices::new(seed));
+    for seed in [36, 454, 599, 1152, 1197, 1659, 2200, 2214, 2615, 2698, 2905, 2995, 3320, 4278] {
+        shrink::run(seed, Edits::All, Devices::new);
     }
-    Model::new(22, Edits::Keyed).run(&mut Devices::new(22));
+    for seed in [2176, 2477] {
+        shrink::run(seed, Edits::Keyed, Peers::new);
+    }
+    for seed in [22, 993] {
+        shrink::run(seed, Edits::Keyed, Devices::new);
+    }
 }
 
 #[test]

@@ -261,7 +261,9 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
             old.iter().all(|it| it.is_scalar()) && !values.iter().any(|it| it.is_object() || it.is_array());
         let found = if has_scalars { align::scalars(&old, values) } else { align::elements(&old, values) };
         let has_arrival = values.iter().any(|value| arrivals.contains_key(&key_of(value)));
-        if found.is_replacement && !has_arrival {
+        // A new array would lack the removed elements that are conflicts.
+        let has_conflicts = || array.find_conflicts(false).iter().any(|it| !it.address.is_empty());
+        if found.is_replacement && !has_arrival && !has_conflicts() {
             let keeps = found.origins.iter().any(|origin| *origin != Origin::New);
             return if keeps { self.replace_scalars(array, values, &found.origins).map(|()| true) } else { Ok(false) };
         }
@@ -315,7 +317,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     }
 
     fn replace(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
-        self.clear().and_then(|()| self.fill_with(value, like, arrivals))
+        self.clear_value().and_then(|()| self.fill_with(value, like, arrivals))
     }
 
     /// Writes a value to an empty place. A string becomes a text where `like` has one.

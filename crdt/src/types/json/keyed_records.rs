@@ -57,7 +57,7 @@ impl<A: Actor> Json<A> {
     /// Returns the dots that the value does not show if the preferred ones win against their siblings.
     fn unshown_dots(&self, preferred: &Dots<A>) -> Dots<A> {
         let mut unshown = Dots::new();
-        self.each_open_place(&mut |_, place, is_removed| {
+        self.each_place(&mut |_, place, is_removed| {
             if is_removed {
                 unshown.union(&place.dots());
             } else if place.has_rivals() {
@@ -78,7 +78,7 @@ impl<A: Actor> Json<A> {
             || self
                 .conflict_notes(Kind::Listed)
                 .iter()
-                .any(|(_, note)| has_edits(note) && note.value.len() >= value.len())
+                .any(|(_, note)| has_edits(note) && note.value.len() >= value.len() && !note.is_of_other_record(value))
     }
 }
 

@@ -216,6 +216,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
                     removed.omitted.extend(inner.note_kinds().map(|(dot, _)| dot.clone()))
                 });
             }
+            removed.omitted.union(&place.base.map(Json::followers_elsewhere).unwrap_or_default());
             let later_edits = if is_other { None } else { place.base };
             let contents = place.contents_of(&removed, later_edits)?;
             place.pack(&contents, Reason { motive, rank, takes_all: !is_other })
@@ -289,6 +290,22 @@ impl<A: Actor> Edit<'_, Json<A>> {
             let id = array.list().insert_hidden(removed)?;
             array.list().into_item(id).unpack(&parcel).map(drop)
         })
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the edits that have followed a move out of this element, or one that has come back to it. A copy would count twice.
+    fn followers_elsewhere(&self) -> CausalContext<A> {
+        let has_come_back = self.arrivals().iter().any(|(_, arrival)| arrival.stamp.is_way_back());
+        let mut dots = CausalContext::new();
+        self.each_open_place(&mut |inside, source, _| {
+            for (_, note) in source.departures() {
+                if note.is_follower && (has_come_back || !inside.is_empty()) {
+                    dots.union(&note.taken);
+                }
+            }
+        });
+        dots
     }
 }
 

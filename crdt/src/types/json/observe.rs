@@ -271,7 +271,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             let rewrite = Rewrite::of(note);
             // After a move, this state may never have had those dots under their new names.
             if live().covers(&rewrite.void_without) {
-                self.note_if_erased(dead(&rewrite.replaced), scope);
+                self.note_if_erased(dead(&rewrite.replaced).minus(&ours.rewritten_dots()), scope);
             }
         }
         if scope.is_away {
@@ -297,7 +297,10 @@ impl<'o, A: Actor> Observer<'o, A> {
         let has_other_id = ID_NAMES.iter().filter_map(|name| ours.key(name)).any(stays);
         // A node may load changes before their causes.
         let is_back = ours.arrival_rank() > moved.stamp.rank;
-        is_back || (is_member(&self.address) && stays(ours) && (has_other_id || ours.arrivals().len() > 1))
+        let is_other = stays(ours) && (has_other_id || ours.arrivals().len() > 1);
+        // A record that was removed while it moved here has lost its atom.
+        let is_other_remnant = has_other_id && ours.has_note(Kind::Spared);
+        is_back || (is_member(&self.address) && (is_other || is_other_remnant))
     }
 
     /// Notes dots that the state lacks as erased, unless they have moved, or were dropped with a whole element.
@@ -338,7 +341,7 @@ impl<'o, A: Actor> Observer<'o, A> {
             let rewrite = Rewrite::of(note);
             if overlaps(&rewrite.replaced, merge.theirs) && !overlaps(&rewrite.void_without, merge.gone()) {
                 // Those that are live beside the note have followed a move, and a repair erases them for the rewrite.
-                copied.union(&rewrite.replaced.minus(&ours.dots()));
+                copied.union(&rewrite.replaced.minus(&ours.dots()).minus(&theirs.rewritten_dots()));
             }
         }
         if overlaps(&copied, merge.theirs) {

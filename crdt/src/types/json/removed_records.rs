@@ -138,7 +138,9 @@ impl RemovedRecords {
                 removed.dropped = contents.dots().with(*id);
             }
             // The state's context would also have the edits that came after the removal. They would count as erased in the record.
-            removed.seen = Arc::new(contents.context().clone());
+            // Its own has the tombstones of any earlier record at its member, whose listed edits nobody has replaced.
+            let listed = place.into_iter().flat_map(|it| it.conflict_notes(Kind::Listed));
+            removed.seen = Arc::new(listed.fold(contents.context().clone(), |seen, (_, note)| seen.minus(&note.edits)));
             entries.insert(key, removed);
         });
     }

@@ -59,7 +59,10 @@ impl<A: Actor> Json<A> {
         all
     }
 
-    pub(super) fn rewrites(&self) -> Vec<Rewrite<A>> {
-        self.notes(&[Kind::Kept]).into_iter().map(|(_, note)| Rewrite::of(note)).chain(self.shifted()).collect()
+    /// Returns the elements that sets of this array have written again. A rival may have replaced another version of the array.
+    pub(super) fn rewritten_dots(&self) -> CausalContext<A> {
+        let mut dots = CausalContext::new();
+        self.notes(&[Kind::Kept]).iter().for_each(|(_, note)| dots.union(&note.dots));
+        dots
     }
 }

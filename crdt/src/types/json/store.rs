@@ -397,6 +397,10 @@ impl<A: Actor> Json<A> {
         place.note_reinsertion(restored_slots, CausalContext::new())?;
         place.revert_kept(step[0], renames)?;
         place.revert_dismissals(step)?;
+        // The record that comes back may be another one too.
+        if let Some(old) = place.base.filter(|_| !step[0].has_atoms() && step[0].has_note(Kind::Guessed)) {
+            place.note_guess(old)?;
+        }
         let is_container = |kind: &Atom| matches!(kind, Atom::Object | Atom::Array | Atom::Text);
         let containers = added.atoms.iter().filter(|(_, atom)| renames.is_undo && is_container(&atom.value));
         if containers.clone().next().is_some() {

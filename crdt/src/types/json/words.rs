@@ -299,13 +299,14 @@ impl<'j, A: Actor> Overlap<'j, A> {
         let text: String =
             dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
         let value = conflicts::listed(text.into(), serde_json::json!([[]]));
-        let edits = CausalContext::new();
+        // Without its characters, the resolution of any other conflict with that set would hide this one.
+        let edits = loser.written.clone();
         let note = ConflictNote {
             id: loser.id.clone(),
             at: loser.at,
             cause: loser.key,
             edits,
-            is_erased: false,
+            is_erased: true,
             value,
             agrees: false,
         };

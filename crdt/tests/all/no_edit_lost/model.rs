@@ -151,7 +151,7 @@ fn at<'v>(value: &'v mut Value, path: &[PathSegment]) -> &'v mut Value {
     })
 }
 
-fn visit<'v>(value: &'v Value, path: &mut Path, each: &mut impl FnMut(&Path, &'v Value)) {
+pub(crate) fn visit<'v>(value: &'v Value, path: &mut Path, each: &mut impl FnMut(&Path, &'v Value)) {
     each(path, value);
     let members = value.as_object().into_iter().flatten().map(|(key, it)| (key.as_str().segment(), it));
     let elements = value.as_array().into_iter().flatten().enumerate().map(|(index, it)| (index.segment(), it));
@@ -163,7 +163,7 @@ fn visit<'v>(value: &'v Value, path: &mut Path, each: &mut impl FnMut(&Path, &'v
 }
 
 /// Returns each token of a value with its place. Each bit of a counter is one, and so is each id.
-fn tokens(value: &Value, path: &Path) -> Vec<(String, Path)> {
+pub(crate) fn tokens(value: &Value, path: &Path) -> Vec<(String, Path)> {
     let mut found = Vec::new();
     visit(value, &mut path.clone(), &mut |path, value| {
         let words: Vec<String> = match (path.last().map(ToString::to_string).as_deref(), value) {
@@ -202,6 +202,15 @@ pub(crate) enum Edits {
     Disjoint,
 }
 
+/// One turn of a writer.
+#[derive(Clone, Debug)]
+pub(crate) enum Turn {
+    /// An edit, the view in which it was chosen, and whether it may remove what that shows.
+    Edit(Step, View, bool),
+    Sync(usize),
+    Fault(fastrand::Rng),
+}
+
 pub(crate) struct Model {
     random: fastrand::Rng,
     edits: Edits,
@@ -213,7 +222,7 @@ pub(crate) struct Model {
     replaced: BTreeSet<String>,
     /// The tokens that an edit has written again: an undo, a resolution, or a backend that has replaced their record.
     rewritten: BTreeSet<String>,
-    /// The records among the values of resolved conflicts. Two of them may have become one.
+    /// The records among the values of conflicts that were resolved, or edited. Two of them may have become one.
     chosen: BTreeSet<u32>,
     /// The removed records that were restored or kept. They may come back with all that was written in them.
     restored: BTreeSet<u32>,
@@ -223,16 +232,10 @@ pub(crate) struct Model {
     /// The records that have moved, and those that were in a record when it was removed. One that is both may stay.
     moved: BTreeSet<u32>,
     orphans: BTreeSet<u32>,
-    /// Everything that has happened, for a report.
-    log: Vec<String>,
-}
-
-impl Drop for Model {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("{}", self.log.join("\n"));
-        }
-    }
+    /// The tokens that any writer has had. A default is no edit, and is left out.
+    written: BTreeSet<String>,
+    /// Everything that has happened, by writer.
+    pub(crate) turns: Vec<(usize, Turn)>,
 }
 
 impl Model {
@@ -242,9 +245,8 @@ impl Model {
             records.extend([format!("r{id}"), format!("t{id}"), format!("t{}", id + 3)].map(|it| (it, id)));
         }
         let (replaced, rewritten, chosen, restored, resolved, moved, orphans) = Default::default();
-        let (random, log) = (fastrand::Rng::with_seed(seed), vec![format!("seed {seed}, {edits:?}")]);
         Self {
-            random,
+            random: fastrand::Rng::with_seed(seed),
             edits,
             next: 10,
             bits: 0,
@@ -257,7 +259,8 @@ impl Model {
             has_restored_fragment: false,
             moved,
             orphans,
-            log,
+            written: BTreeSet::new(),
+            turns: Vec::new(),
         }
     }
 
@@ -284,7 +287,7 @@ impl Model {
     }
 
     /// Returns the hidden identity of an object, unless it is what is left of one.
-    fn identity(&self, path: &Path, object: &Value) -> Option<u32> {
+    pub(crate) fn identity(&self, path: &Path, object: &Value) -> Option<u32> {
         let by_name = || self.records.get(object["name"].as_str()?).copied();
         if path.is_empty() { Some(0) } else { object["id"].as_u64().map(|id| id as u32).or_else(by_name) }
     }
@@ -303,6 +306,14 @@ impl Model {
             records.extend(it.is_object().then(|| Some((path.clone(), it, self.identity(path, it)?))).flatten());
         });
         let (path, record, id) = self.random.choice(&records)?.clone();
+        // While a conflict says that an object is two records, an edit of it is one of either.
+        for (_, place, values) in view.conflicts.iter().filter(|(.., values)| id > 0 && !values[0].is_null()) {
+            if *place == path || *place == inside(&path, "id") {
+                let identity = |it: &Value| it.as_u64().map(|id| id as u32).or_else(|| self.identity(place, it));
+                let both: Vec<u32> = values.iter().filter_map(identity).collect();
+                self.chosen.extend(both);
+            }
+        }
         let is_disjoint = self.edits == Edits::Disjoint;
         let scalars = if id == 0 { "tags" } else { "marks" };
         let index_in = |random: &mut fastrand::Rng, array: &Value| Some(random.usize(..=array.as_array()?.len()));
@@ -415,7 +426,16 @@ impl Model {
 
     #[track_caller]
     fn require(&self, holds: bool, why: impl FnOnce() -> String, view: &View) {
-        assert!(holds, "{}\n{}\n{:?}", why(), view.value, view.conflicts);
+        assert!(holds, "{}\n{}\n{:?}\n{}", why(), view.value, view.conflicts, self.script());
+    }
+
+    fn script(&self) -> String {
+        let line = |(writer, turn): &(usize, Turn)| match turn {
+            Turn::Edit(step, ..) => format!("{writer}: {step:?}\n"),
+            Turn::Sync(other) => format!("sync {writer} and {other}\n"),
+            Turn::Fault(_) => "a fault\n".to_owned(),
+        };
+        self.turns.iter().map(line).collect()
     }
 
     /// Checks that a view accounts for tokens that its writer has had, and has each in its own record.
@@ -425,7 +445,7 @@ impl Model {
             self.require(now.contains(token), || format!("{token} is lost"), view);
         }
         // The exception is in the manual, under "Three writers and more".
-        let has_undos = self.log.iter().filter(|line| line.ends_with("Undo")).count() > 1;
+        let has_undos = self.turns.iter().filter(|(_, turn)| matches!(turn, Turn::Edit(Step::Undo, ..))).count() > 1;
         visit(&view.value, &mut Vec::new(), &mut |_, place| {
             let has_null = place.as_array().is_some_and(|elements| elements.contains(&Value::Null));
             self.require(!has_null || has_undos, || "nobody wrote a null element".into(), view);
@@ -472,10 +492,8 @@ impl Model {
         all.filter(|(_, path)| !Self::is_listed(view, path)).map(|(token, _)| token).collect()
     }
 
-    fn edit<W: World>(&mut self, world: &mut W, writer: usize) {
-        let (before, is_backend) = (world.read(writer), writer >= W::WRITERS - W::BACKENDS);
-        let Some((step, removes)) = self.choose(&before, writer, is_backend) else { return };
-        self.log.push(format!("{writer}: {step:?}"));
+    fn edit<W: World>(&mut self, world: &mut W, writer: usize, step: Step, before: View, removes: bool) {
+        let is_backend = writer >= W::WRITERS - W::BACKENDS;
         world.edit(writer, &if is_backend { step.as_whole_set(before.value.clone()) } else { step.clone() });
         let after = world.read(writer);
         let [old, new] = [&before, &after].map(known);
@@ -518,34 +536,58 @@ impl Model {
         self.check(&after, &old);
     }
 
-    pub(crate) fn run<W: World>(mut self, world: &mut W) {
-        let mut written = BTreeSet::new();
+    pub(crate) fn take_turn<W: World>(&mut self, world: &mut W, writer: usize, turn: Turn) {
+        self.turns.push((writer, turn.clone()));
+        match turn {
+            Turn::Edit(step, before, removes) => self.edit(world, writer, step, before, removes),
+            Turn::Sync(other) => {
+                let had = [writer, other].map(|writer| (writer, known(&world.read(writer))));
+                world.sync(writer, other);
+                had.iter().for_each(|(writer, had)| self.check(&world.read(*writer), had));
+            }
+            Turn::Fault(random) => {
+                self.random = random;
+                world.disturb(&mut self.random);
+            }
+        }
+        let is_edit = |token: &String| token.starts_with('b') || token[1..].parse::<u32>().map_or(true, |it| it > 9);
+        self.written.extend(known(&world.read(writer)).into_iter().filter(is_edit));
+    }
+
+    pub(crate) fn run<W: World>(&mut self, world: &mut W) {
         for _ in 0..self.random.usize(10..80) {
             let (one, other) = (self.random.usize(..W::WRITERS), self.random.usize(..W::WRITERS));
-            match self.random.u8(..20) {
-                0..15 => self.edit(world, one),
-                15..19 if one != other => {
-                    self.log.push(format!("sync {one} and {other}"));
-                    let had = [one, other].map(|writer| (writer, known(&world.read(writer))));
-                    world.sync(one, other);
-                    had.iter().for_each(|(writer, had)| self.check(&world.read(*writer), had));
+            let turn = match self.random.u8(..20) {
+                0..15 => {
+                    let view = world.read(one);
+                    let Some((step, removes)) = self.choose(&view, one, one >= W::WRITERS - W::BACKENDS) else {
+                        continue;
+                    };
+                    Turn::Edit(step, view, removes)
                 }
-                _ => {
-                    self.log.push("a fault".into());
-                    world.disturb(&mut self.random);
-                }
-            }
-            // A default is no edit.
-            let is_edit =
-                |token: &String| token.starts_with('b') || token[1..].parse::<u32>().map_or(true, |it| it > 9);
-            written.extend(known(&world.read(one)).into_iter().filter(is_edit));
+                15..19 if one != other => Turn::Sync(other),
+                _ => Turn::Fault(self.random.clone()),
+            };
+            self.take_turn(world, one, turn);
         }
-        self.log.push("all sync".into());
+        self.finish(world);
+    }
+
+    /// Returns a model that has chosen the same edits, and has made none of them.
+    #[allow(dead_code, reason = "the tests of `server` shrink no runs")]
+    pub(crate) fn for_replay(&self) -> Self {
+        let (records, rewritten) = (self.records.clone(), self.rewritten.clone());
+        let (chosen, moved, orphans) = (self.chosen.clone(), self.moved.clone(), self.orphans.clone());
+        Self { records, rewritten, chosen, moved, orphans, ..Self::new(0, self.edits) }
+    }
+
+    /// Syncs everyone, and checks the result.
+    pub(crate) fn finish<W: World>(&mut self, world: &mut W) {
         world.settle();
         let backend = world.read(W::WRITERS - 1);
         for writer in 0..W::WRITERS {
             let view = world.read(writer);
-            self.check(&view, &written);
+            self.check(&view, &self.written);
             let mut records = Vec::new();
             if !self.has_restored_fragment {
                 records.extend(view.value["byId"].as_object().into_iter().flat_map(|by_id| by_id.values()));

@@ -7,8 +7,8 @@ use crdt::hub::{Author, Device, Hub, Part, Status};
 use crdt::prelude::*;
 use serde_json::{Value, json};
 
-use super::model::{Edits, Model, Step, View, World};
-use super::{Environment, path};
+use super::model::{Edits, Step, View, World};
+use super::{Environment, path, shrink};
 use crate::hub::Node;
 
 const DEVICES: usize = 2;
@@ -127,7 +127,7 @@ impl World for Nodes {
 /// docs/reference/documents.md.
 fn check(edits: Edits, runs: u64) {
     for seed in seeds::range(runs).take(runs as usize) {
-        Model::new(seed, edits).run(&mut Nodes::new(seed));
+        shrink::run(seed, edits, Nodes::new);
     }
 }
 
@@ -146,15 +146,16 @@ fn edits_through_two_nodes_leave_no_fragment() {
 fn rare_runs_that_once_failed_hold() {
     const ALL: &[u64] = &[
         251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104, 5557, 6297, 6997, 7335, 7611, 8660,
-        8995, 9789, 10612, 14296,
+        8995, 9789, 10612, 14200, 14296, 15440, 17636, 20756, 23538, 29208, 32280, 34727,
     ];
     const KEYED: &[u64] = &[
-        224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1910, 3022, 4560, 6008, 6105, 6222, 7766,
-        9773, 11262, 11499, 11707, 12210, 12638,
+        224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1312, 1441, 1910, 3022, 4560, 6008, 6105,
+        6222, 7766, 9773, 11262, 11499, 11707, 12210, 12484, 12638, 13375, 15280, 18096, 19233, 20175, 20989, 21161,
+        23235, 23520, 23894,
     ];
     for (edits, seeds) in [(Edits::All, ALL), (Edits::Keyed, KEYED)] {
         for &seed in seeds {
-            Model::new(seed, edits).run(&mut Nodes::new(seed));
+            shrink::run(seed, edits, Nodes::new);
         }
     }
 }
@@ -165,7 +166,7 @@ fn runs_in_which_a_kept_record_once_lost_an_edit_hold() {
     for (seed, edits) in
         [(25, Edits::All), (78, Edits::All), (764, Edits::All), (46, Edits::Keyed), (321, Edits::Keyed)]
     {
-        Model::new(seed, edits).run(&mut Nodes::new(seed));
+        shrink::run(seed, edits, Nodes::new);
     }
 }
 
@@ -311,4 +312,54 @@ fn many_edits_of_a_replaced_record_are_one_value_of_a_conflict() {
     let conflicts = settled(&mut world).conflicts;
     let log = Vec::from_iter(0..20);
     assert!(matches!(&conflicts[..], [(.., values)] if values[1..] == [json!({"log": log})]), "{conflicts:?}");
+}
+
+fn is_listed(view: &View, word: &str) -> bool {
+    view.conflicts.iter().flat_map(|(.., values)| values).any(|value| value.to_string().contains(word))
+}
+
+#[test]
+fn element_that_sets_of_two_versions_of_its_array_have_kept_stays() {
+    let mut world = sharing(&json!({"list": ["a", "b"]}));
+    let [one, other] = BACKENDS;
+    world.edit(other, &Step::Insert(path("list"), 0, "kept".into()));
+    world.edit(1, &Step::Set(path("list"), json!(["c", "b"])));
+    world.sync(other, 0);
+    world.edit(0, &Step::Set(path("list"), json!(["kept", "d"])));
+    world.sync(1, one);
+    world.edit(one, &Step::Set(path("list"), json!(["kept", "e"])));
+    assert_eq!(settled(&mut world).value["list"][0], "kept");
+}
+
+#[test]
+fn set_of_an_array_to_other_records_keeps_the_conflict_of_a_removed_one() {
+    let mut world = sharing(&json!({"list": [{"id": 1}, {"id": 2}]}));
+    world.edit(0, &Step::Remove(path("list.0")));
+    world.edit(1, &Step::Set(path("list.0.title"), "tea".into()));
+    world.settle();
+    world.edit(BACKENDS[0], &Step::Set(path("list"), json!([{"id": 3}])));
+    let view = settled(&mut world);
+    assert!(view.value["list"] == json!([{"id": 3}]) && is_listed(&view, "tea"), "{view:?}");
+}
+
+#[test]
+fn edit_of_a_record_that_an_undo_replaces_by_another_is_listed() {
+    let mut world = sharing(&json!({"list": [{"name": "Ann", "role": "cook", "team": "red"}]}));
+    world.edit(0, &Step::Set(path("list"), json!([{"name": "Bob", "role": "cook", "team": "red"}])));
+    world.settle();
+    world.edit(0, &Step::Undo);
+    world.edit(1, &Step::Set(path("list.0.drink"), "tea".into()));
+    let view = settled(&mut world);
+    assert!(is_listed(&view, "Bob"), "{view:?}");
+}
+
+#[test]
+fn edit_follows_its_record_into_a_member_that_has_moved_and_come_back() {
+    let mut world = sharing(&json!({"a": {"id": 1, "kids": []}, "list": [{"id": 2}]}));
+    for step in [moving("list.0", "a.kids.0"), moving("a", "list.0"), Step::Undo] {
+        world.edit(0, &step);
+    }
+    world.edit(1, &Step::Set(path("list.0.paid"), true.into()));
+    let view = settled(&mut world);
+    assert_eq!((&view.value["a"]["kids"], view.conflicts.len()), (&json!([{"id": 2, "paid": true}]), 0));
 }

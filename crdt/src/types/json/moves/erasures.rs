@@ -1,13 +1,15 @@
 //! Removes the copies of what was removed inside a value while the value moved.
 
-use causal::Actor;
+use causal::{Actor, Dot};
 
-use crate::kernel::repair::{Address, Findings, Link};
+use crate::kernel::repair::{Address, Findings, Link, Version};
 use crate::types::json::Json;
 use crate::types::json::moves::graph::{Dots, Move, Moves, overlaps};
 use crate::types::json::moves::rivals::beats;
+use crate::types::json::notes::conflicts::SUCCESSOR;
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::places::is_member;
+use crate::types::json::rewrites::Rewrite;
 use crate::{Counter, DotStore as _, Edit, Error};
 
 /// Dots that have gone through a move.
@@ -59,8 +61,27 @@ impl<A: Actor> Moves<'_, A> {
         let mut with_elements = erased.intersection(&all).minus(&live);
         with_elements.union(&dropped);
         let spared = self.spare_whole_values(&mut live, &with_elements);
+        findings.versions.extend(self.edits_of_records_that_share_a_member(&live));
         self.erase(root, &live, &spared)?;
         Ok(true)
+    }
+
+    /// Returns the versions to list if a moved record is erased while another has its member too. Its other edits then show in that one.
+    fn edits_of_records_that_share_a_member(&self, erased: &Dots<A>) -> Vec<Version<A>> {
+        let mut versions = Vec::new();
+        for it in &self.all {
+            let Some(member) = self.destination(it.id()).filter(|address| is_member(address)) else { continue };
+            let is_shared = |place: &&Json<A>| overlaps(&place.id_dots(), erased) && !erased.covers(&place.id_dots());
+            let Some(place) = self.state.place_at(member).filter(is_shared) else { continue };
+            let record = place.restricted_to(&self.brought_by(it).intersection(&place.cargo()));
+            let edits = record.edits_among(&record.cargo().minus(erased));
+            let Some(witness) = edits.dots().next() else { continue };
+            if overlaps(&record.id_dots(), erased) {
+                let value = Some(record.to_listed(&edits));
+                versions.push(Version { address: member.clone(), witness, cause: SUCCESSOR, edits, value });
+            }
+        }
+        versions
     }
 
     /// Leaves out of the removed records in the journal what was erased in them before they moved to their places.
@@ -149,7 +170,7 @@ impl<A: Actor> Moves<'_, A> {
         address: &[Link<A>],
         leaving: &Dots<A>,
     ) -> Result<(), Error<A>> {
-        let is_emptied = |place: &Json<A>| place.shows() && leaving.covers(&place.cargo());
+        let is_emptied = |place: &Json<A>| place.shows() && !place.restricted_to(&place.cargo().minus(leaving)).shows();
         if !is_member(address) && self.state.is_present(address) && self.state.place_at(address).is_some_and(is_emptied)
         {
             root.hide(address)?;
@@ -169,13 +190,11 @@ impl<A: Actor> Moves<'_, A> {
         let mut rewrites = Vec::new();
         let mut spared = Dots::new();
         self.state.each_open_place(&mut |_, place, _| {
-            rewrites.extend(place.rewrites());
+            rewrites.extend(place.notes(&[Kind::Kept]).into_iter().map(|(dot, note)| (Some(dot), Rewrite::of(note))));
+            rewrites.extend(place.shifted().into_iter().map(|shift| (None, shift)));
             spared.union(&place.spared_dots());
         });
-        rewrites.retain(|rewrite| !overlaps(&rewrite.void_without, also_gone));
-        // A rewrite that has moved names atoms which were gone by then. Those are in no journal, so the journal's dots cannot
-        // tell whether it is void.
-        let mut only_journaled = Dots::new();
+        rewrites.retain(|(_, rewrite)| !overlaps(&rewrite.void_without, also_gone));
         let mut news = erased.clone();
         while !news.is_empty() {
             let mut copies = Dots::new();
@@ -185,24 +204,34 @@ impl<A: Actor> Moves<'_, A> {
                     removed_elements.push(it.source.clone());
                 }
                 if overlaps(dots, &news) && !it.source.iter().any(is_erased) {
-                    let passing = dots.intersection(&news);
-                    copies.union(&self.renaming(it).dots(&passing));
-                    only_journaled.union(&self.renaming(it).dots(&passing.minus(&it.carried)));
+                    copies.union(&self.renaming(it).dots(&dots.intersection(&news)));
                 }
             }
             news = copies.minus(&erased).minus(&spared);
             // Whether a rewrite is void is known only once all moves have been followed.
             if news.is_empty() {
-                let known = erased.minus(&only_journaled);
-                for rewrite in &rewrites {
+                for (note, rewrite) in rewrites.iter().filter(|(_, rewrite)| overlaps(&rewrite.replaced, &erased)) {
                     if !overlaps(&rewrite.void_without, &erased) && !overlaps(&rewrite.void_without, &spared) {
-                        news.union(&rewrite.copies_of(&known).minus(&erased).minus(&spared));
+                        let by_others = note.and_then(|note| self.moved_with_old_atoms(note, rewrite));
+                        let by_others = erased.intersection(by_others.as_ref().unwrap_or(&rewrite.replaced));
+                        news.union(&rewrite.copies_of(&by_others).minus(&erased).minus(&spared));
                     }
                 }
             }
             erased.union(&news);
         }
         erased.minus(&spared)
+    }
+
+    /// If a rewrite's note has moved, returns the dots that have moved together with the atoms which it has replaced. The rewrite
+    /// erases any others in a repair of their own, which looks like a user's removal.
+    fn moved_with_old_atoms(&self, note: &Dot<A>, rewrite: &Rewrite<A>) -> Option<Dots<A>> {
+        let has_moved = || self.all.iter().any(|it| self.renaming(it).dots(&it.carried).contains(note));
+        if rewrite.void_without.is_empty() || !has_moved() {
+            return None;
+        }
+        let mut values = self.all.iter().map(|it| self.renaming(it).dots(&it.note.taken));
+        Some(values.find(|value| overlaps(value, &rewrite.void_without)).unwrap_or_default())
     }
 
     /// Takes the values that were removed whole as members out of the erased dots, so that they become conflicts. Returns their
@@ -213,8 +242,9 @@ impl<A: Actor> Moves<'_, A> {
             let address = self.place_after_moves_of_containers(destination);
             let Some(place) = self.state.place_at(&address) else { continue };
             let mut value = place.atom_dots();
-            // A number that was only added to has no atom. Its element would stay, and read as `null`.
+            // A remnant has no atom, nor has a number that was only added to. Its element would stay, and read as `null`.
             if value.is_empty() && !is_member(&address) {
+                value = place.id_dots();
                 value.extend(place.increments().into_iter().flat_map(Counter::runs).map(|(tally, _)| tally));
             }
             // The removal of an element leaves its contents in the journal.

@@ -95,12 +95,16 @@ impl<A: Actor> Moves<'_, A> {
         for it in &self.all {
             let Some(member) = self.destination(it.id()).filter(|address| is_member(address)) else { continue };
             let Some(place) = self.state.place_at(member).filter(|place| place.id().is_some()) else { continue };
-            if from_counter(&place.dots(), FIRST_DERIVED).is_empty() {
+            let is_shared = place.arrivals().len() > 1;
+            if !is_shared && from_counter(&place.dots(), FIRST_DERIVED).is_empty() {
                 continue;
             }
             let brought = self.brought_by(it);
-            // A resolution may write the id anew, so any part of the value shows that it is still there.
-            let is_there = overlaps(&self.trace(it, &it.note.taken), &place.edits_among(&place.cargo()));
+            // A resolution may write the id anew. Unless a move has brought it, any part of the value shows that it is still there.
+            let has_moved_id =
+                is_shared && self.to(member).any(|any| overlaps(&self.brought_by(any), &place.id_dots()));
+            let is_there =
+                !has_moved_id && overlaps(&self.trace(it, &it.note.taken), &place.edits_among(&place.cargo()));
             if is_there || overlaps(&brought, &place.atom_dots()) || overlaps(&brought, &place.id_dots()) {
                 continue;
             }
@@ -119,8 +123,7 @@ impl<A: Actor> Moves<'_, A> {
         for note in place.unresolved(Kind::Listed) {
             edits.union(&note.edits);
         }
-        let mut arrived = self.all.iter().filter(|it| self.destination(it.id()).is_some_and(|target| target == member));
-        arrived.any(|it| {
+        self.to(member).any(|it| {
             let brought = self.brought_by(it);
             let is_of_record = overlaps(&brought, &record.id_dots()) || overlaps(&brought, &record.atom_dots());
             overlaps(&brought, &edits) && !is_of_record
@@ -134,7 +137,11 @@ impl<A: Actor> Moves<'_, A> {
         cycle: &[&Move<A>],
         findings: &mut Findings<A>,
     ) -> Result<bool, Error<A>> {
-        let open = cycle.iter().filter(|it| !it.stamp().is_way_back() && !self.pending(it, findings).is_empty());
+        // A second return would give a value names that it has had before, and those count as removed.
+        let is_away = |it: &Move<A>| self.way(it, findings).is_some_and(|way| way.now != it.source);
+        let open = cycle
+            .iter()
+            .filter(|it| !it.stamp().is_way_back() && !self.pending(it, findings).is_empty() && is_away(it));
         let Some(latest) = open.max_by_key(|it| it.stamp().order()) else { return Ok(false) };
         let Some(way) = self.way(latest, findings) else { return Ok(false) };
         let cargo = self.state.place_at(&way.now).map(Json::cargo).unwrap_or_default();
@@ -166,10 +173,12 @@ impl<A: Actor> Moves<'_, A> {
                 own.union(dots);
             }
         }
-        // After a cycle, the value that has moved into this one stays. A node that loads both moves finds it unseen again.
+        // After a cycle, a value that has moved into this one stays, unless it has gone along. A node that loads both moves finds it
+        // unseen again.
         if it.has_come_back && !own.is_empty() {
-            for (address, _) in self.arrivals.values().filter(|(address, _)| address.len() > it.source.len()) {
-                if let Some(inside) = address.strip_prefix(&it.source[..]) {
+            for address in self.arrivals.values().flat_map(|(address, _)| self.trail(address)) {
+                let Some(inside @ [.., last]) = address.strip_prefix(&it.source[..]) else { continue };
+                if !matches!(last, Link::Item(id) if it.carried.contains(id)) {
                     own = own.minus(&source.element_dots(inside));
                     own = own.minus(&source.place_at(inside).map(Json::dots).unwrap_or_default());
                 }
@@ -184,6 +193,12 @@ impl<A: Actor> Moves<'_, A> {
         if own.is_empty() {
             return own;
         }
+        // An element shows only with its slot, which a repair may have replaced since.
+        source.each_place_with(&own.clone(), &mut |address, _, _| {
+            if matches!(address.last(), Some(Link::Item(id)) if own.contains(id)) {
+                own.union(&source.element_dots(address));
+            }
+        });
         // Whoever has put another record here has meant that one with all later edits.
         let other_id = source.id_dots().minus(&own).minus(&it.carried);
         let mut own = source.cargo().intersection(&own);
@@ -200,7 +215,7 @@ impl<A: Actor> Moves<'_, A> {
         if from_counter(&source.cargo(), FIRST_DERIVED).is_empty() {
             return dots;
         }
-        for earlier in self.all.iter().filter(|earlier| self.destination(earlier.id()) == Some(&it.source)) {
+        for earlier in self.to(&it.source) {
             if overlaps(&it.note.taken, &self.trace(earlier, &earlier.note.taken)) {
                 dots.union(&self.trace(earlier, &earlier.carried));
             }
@@ -285,12 +300,19 @@ impl<A: Actor> Moves<'_, A> {
         findings: &mut Findings<A>,
     ) -> Result<(), Error<A>> {
         let Some(target) = self.destination(it.id()) else { return Ok(()) };
+        let mut carried = it.carried.clone();
+        carried.union(load.dots);
+        let edits = self.renaming(it).dots(&load.from.map(|from| from.edits_among(load.dots)).unwrap_or_default());
         let copies = self.carry_to(root, it, load, target, findings)?;
-        // A member that was removed stays so wherever it goes.
-        if let Some(source) = self.state.place_at(&it.source) {
-            findings.removed.union(&self.renaming(it).dots(&source.spared_dots().intersection(&it.carried)));
+        // A member that was removed stays so wherever it goes. A move that lacks its atom has seen that, and has kept it.
+        for (_, note) in self.state.place_at(&it.source).map(|source| source.notes(&[Kind::Spared])).unwrap_or_default()
+        {
+            if carried.covers(&note.dots) {
+                findings.removed.union(&self.renaming(it).dots(&note.dots.intersection(&it.carried)));
+            }
         }
         let value = self.trace(it, &it.note.taken);
+        findings.versions.extend(self.edits_of_guessed_records(it, target, &value, &edits.intersection(&copies)));
         for len in 0..=target.len() {
             // The earlier moves from that place have lost, or were undone.
             let takers = self.at(&target[..len]).iter().filter(|next| overlaps(&next.carried, &value));
@@ -299,6 +321,27 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the versions to list if a set has guessed at a moved value since it arrived. Edits that follow have not seen that.
+    fn edits_of_guessed_records(
+        &self,
+        it: &Move<A>,
+        target: &[Link<A>],
+        value: &Dots<A>,
+        edits: &Dots<A>,
+    ) -> Vec<Version<A>> {
+        let mut versions = Vec::new();
+        let (Some(copy), Some(witness)) = (self.state.place_at(target), edits.dots().next()) else { return versions };
+        copy.each_open_place(&mut |inside, place, _| {
+            for (dot, guess) in place.guesses() {
+                if overlaps(&guess.seen, value) && !self.brought_by(it).contains(dot) {
+                    let (address, witness) = ([target, inside].concat(), witness.clone());
+                    versions.push(Version { address, witness, cause: guess.key, edits: edits.clone(), value: None });
+                }
+            }
+        });
+        versions
     }
 
     /// Removes dots from the source of a move, notes that there, and adds those that a target lacks. Returns their names.

@@ -149,6 +149,11 @@ impl<'j, A: Actor> Moves<'j, A> {
         &self.all[start..start + self.all[start..].partition_point(|it| it.source == source)]
     }
 
+    /// Returns the moves to a place. O(n).
+    pub(super) fn to(&self, target: &[Link<A>]) -> impl Iterator<Item = &Move<A>> {
+        self.all.iter().filter(move |it| self.destination(it.id()).is_some_and(|address| address == target))
+    }
+
     /// Returns the moves from the places inside another.
     pub(super) fn inside(&self, outer: &[Link<A>]) -> &[Move<A>] {
         let start = self.all.partition_point(|it| *it.source <= *outer);

@@ -2,7 +2,7 @@
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
-use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming};
+use crate::kernel::renaming::{Derivation, FIRST_DERIVED, Pairs, Renaming, old_side};
 use crate::types::json::Json;
 use crate::types::json::notes::{Kind, Note};
 use crate::{Edit, Error};
@@ -104,6 +104,8 @@ impl<A: Actor> Departure<A> {
 
     fn of(note: Note<A>) -> Self {
         let is_of_removed = note.dots.is_empty() && !note.hidden_dots.is_empty();
+        // One set holds both. The id of a move is no dot of a value, and so has no other name.
+        let renamed_back = note.other.intersection(&old_side(&note.pairs));
         Self {
             stamp: Stamp::of(&note),
             is_follower: note.kind == Kind::Followed,
@@ -112,9 +114,8 @@ impl<A: Actor> Departure<A> {
             names: note.pairs,
             takes_all: note.len > 0,
             is_of_removed,
-            // One set holds both: the id of a move is no dot of a value.
-            displaced_by: note.other.clone(),
-            renamed_back: note.other,
+            displaced_by: note.other.minus(&renamed_back),
+            renamed_back,
         }
     }
 

@@ -174,12 +174,15 @@ impl<A: Actor> Shown<A> {
 
 impl<A: Actor> Json<A> {
     /// Returns the order of these characters or slots. Of several copies of one, it takes the one that shows now, or else one
-    /// that was `live`.
+    /// that was `live`. A value that was sent back has the tombstones of its originals too, which come last.
     fn order_of(&self, dots: &Dots<A>, live: &Dots<A>, lineage: &Lineage<A>) -> Order<A> {
         let mut entries = self.entries();
         entries.retain(|entry| dots.contains(&entry.dot));
         let origins = Renaming::new(&lineage.origins(&entries.iter().map(|it| it.dot.clone()).collect()), None);
-        let rank = |index: usize| (entries[index].is_live, live.contains(&entries[index].dot));
+        let rank = |index: usize| {
+            let entry = &entries[index];
+            (entry.is_live, live.contains(&entry.dot), lineage.copies.contains(&entry.dot))
+        };
         let order: Order<A> = entries.iter().map(|entry| origins.dot(&entry.dot)).collect();
         let mut best = crate::btree::BTreeMap::new();
         for (index, origin) in order.iter().enumerate() {

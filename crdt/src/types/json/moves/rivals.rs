@@ -94,6 +94,12 @@ impl<A: Actor> Moves<'_, A> {
         if winner.stamp().key == loser.stamp().key || (is_rival && !beats(winner, loser)) {
             return None;
         }
+        // A container that has moved after the value was sent back into it has the only copy.
+        let is_taken_back =
+            |back: &Move<A>| back.stamp().is_way_back() && overlaps(&self.brought_by(back), &loser.note.taken);
+        if !is_rival && winner.has_come_back && self.to(&winner.source).any(is_taken_back) {
+            return None;
+        }
         let copy = self.image(&winner.source, loser)?;
         let merged = Stamp { key: winner.stamp().key ^ loser.stamp().key, ..winner.stamp().clone() };
         if self.at(&copy).iter().any(|it| it.stamp().is(&merged)) {
@@ -162,8 +168,9 @@ impl<A: Actor> Moves<'_, A> {
         }
         if is_member(&redirected.source) {
             // The member may hold another value too, which stays.
-            let atoms = place.atom_dots();
-            if overlaps(&atoms, &copied) && !copied.covers(&atoms) {
+            let is_shared = |dots: Dots<A>| overlaps(&dots, &copied) && !copied.covers(&dots);
+            // A record that was removed while it moved has lost its atom.
+            if is_shared(place.atom_dots()) || (place.has_note(Kind::Spared) && is_shared(place.id_dots())) {
                 let arrivals = place.arrivals().into_iter().map(|(_, arrival)| arrival.stamp.id);
                 redirected.note.displaced_by.extend(arrivals.filter(|id| id != loser.id()));
                 return copied;
@@ -214,7 +221,11 @@ impl<A: Actor> Moves<'_, A> {
             if !loser.stamp().is_way_back() {
                 let mut back = self.way_back(loser, member.clone());
                 back.note.displaced_by.insert(winner.id().clone());
-                self.send_back(root, loser, &back, &self.brought_by(loser).intersection(&place.cargo()), findings)?;
+                // Had its author seen the other value, it would have made this repair before any further edit.
+                let is_later = |dot: &Dot<A>| dot.actor == loser.id().actor && dot > loser.id();
+                let mut value = self.brought_by(loser).intersection(&place.cargo());
+                value.extend(place.edits_among(&place.cargo().minus(&self.brought_by(winner))).dots().filter(is_later));
+                self.send_back(root, loser, &back, &value, findings)?;
                 return Ok(true);
             }
         }
@@ -224,7 +235,7 @@ impl<A: Actor> Moves<'_, A> {
     /// Returns the dots of the other values that have moved to the member which a move leaves.
     pub(super) fn other_values_at_source(&self, it: &Move<A>) -> Dots<A> {
         let mut others = Dots::new();
-        for other in self.all.iter().filter(|other| self.destination(other.id()) == Some(&it.source)) {
+        for other in self.to(&it.source) {
             let brought = self.brought_by(other);
             if !overlaps(&brought, &it.note.taken) {
                 others.union(&brought);

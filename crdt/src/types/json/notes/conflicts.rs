@@ -1,9 +1,10 @@
 //! The notes that open and resolve conflicts.
 
 use causal::{Actor, CausalContext, Dot, Hlc};
+use serde_json::Value;
 
-use crate::types::json::Json;
 use crate::types::json::notes::{Kind, Note};
+use crate::types::json::{Json, align};
 
 /// A value that does not show as it was written, a move that has lost, or the resolution of either.
 #[derive(Clone)]
@@ -37,7 +38,13 @@ impl<A: Actor> ConflictNote<A> {
 
     /// Returns whether it is about the same cause as another, and about all its edits.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        self.cause == other.cause && self.edits.covers(&other.edits)
+        self.cause == other.cause && self.edits.covers(&other.edits) && !self.is_of_other_record(&other.value)
+    }
+
+    /// Returns whether its value and another have different ids. Such records have shared a member, and either may have had the edits.
+    pub(crate) fn is_of_other_record(&self, value: &[u8]) -> bool {
+        let id_in = |listed: &[u8]| align::id_of(serde_json::from_slice::<Value>(listed).ok()?.get(0)?).cloned();
+        id_in(&self.value).is_some_and(|own| id_in(value).is_some_and(|other| other != own))
     }
 }
 

@@ -38,8 +38,10 @@ impl<A: Actor> Json<A> {
     /// Returns whether this state has each value inside which a delta edits.
     #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn has_values_edited_by(&self, delta: &Self) -> bool {
+        // An increment needs no value to add to.
+        let needs_value = |edited: &Self| edited.is_edit_inside() && edited.increments().is_none_or(|it| !it.shows());
         delta.fields.flat().is_some()
-            || delta.places().filter(|(_, edited, _)| edited.is_edit_inside()).all(|(link, edited, _)| {
+            || delta.places().filter(|(_, edited, _)| needs_value(edited)).all(|(link, edited, _)| {
                 self.place(&link).is_some_and(|(place, _)| place.has_atoms() && place.has_values_edited_by(edited))
             })
     }
