@@ -391,6 +391,7 @@ impl<A: Actor> Json<A> {
                 other.includes(note)
                     && (other.edits.len(), other.value.len(), other_dot) > (note.edits.len(), note.value.len(), dot)
                     && (!note.edits.is_empty() || other.value == note.value)
+                    && !other.may_lack_edits_of(&note.edits, &note.value)
             });
             if !is_repeated && !resolved.iter().any(|(_, resolution)| resolution.includes(note)) {
                 open.push(note.clone());

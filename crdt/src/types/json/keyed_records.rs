@@ -75,10 +75,9 @@ impl<A: Actor> Json<A> {
     fn lists_record(&self, edits: &Dots<A>, value: &[u8]) -> bool {
         let has_edits = |note: &ConflictNote<A>| note.is_erased && note.edits.covers(edits);
         self.conflict_notes(Kind::Resolved).iter().any(|(_, note)| has_edits(note))
-            || self
-                .conflict_notes(Kind::Listed)
-                .iter()
-                .any(|(_, note)| has_edits(note) && note.value.len() >= value.len() && !note.is_of_other_record(value))
+            || self.conflict_notes(Kind::Listed).iter().any(|(_, note)| {
+                has_edits(note) && note.value.len() >= value.len() && !note.may_lack_edits_of(edits, value)
+            })
     }
 }
 

@@ -12,6 +12,7 @@ use crate::btree::BTreeMap;
 use crate::kernel::renaming::push_pair;
 use crate::kernel::repair::Link;
 use crate::kernel::undo::Renames;
+use crate::types::json::moves::graph::overlaps;
 use crate::types::json::notes::conflicts::ConflictNote;
 use crate::types::json::notes::sets::Replacement;
 use crate::types::json::notes::{Kind, Note};
@@ -311,6 +312,28 @@ impl<'j, A: Actor> Overlap<'j, A> {
             agrees: false,
         };
         place.put_note(&note.into_note(Kind::Listed))
+    }
+}
+
+impl<A: Actor> Json<A> {
+    /// Returns the characters that sets have replaced, and those of the undos that lose against a set.
+    pub(super) fn overwritten_words(&self) -> CausalContext<A> {
+        let (undos, sets): (Vec<_>, Vec<_>) = self.replacements().into_iter().partition(|(_, note)| note.at == UNDONE);
+        let mut dots = CausalContext::new();
+        for (_, set) in &sets {
+            dots.union(&set.removed);
+        }
+        for (_, undo) in &undos {
+            let restored = undo.written.intersection(&self.fields.text.dots());
+            let is_rival = |set: &Replacement<A>| {
+                set.id != undo.id && overlaps(&set.removed, &undo.removed) && !overlaps(&set.removed, &restored)
+            };
+            if sets.iter().any(|(_, set)| is_rival(set)) {
+                dots.union(&undo.written);
+            }
+            dots.union(&undo.removed);
+        }
+        dots
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn run<W: World>(seed: u64, edits: Edits, new_world: impl Fn(u64) -> 
 
 fn failure(run: impl FnOnce()) -> Option<String> {
     let panic = catch_unwind(AssertUnwindSafe(run)).err()?;
-    Some(panic.downcast::<String>().map(|it| *it).unwrap_or_default())
+    panic.downcast_ref::<String>().cloned().or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
 }
 
 fn replay<W: World>(mut model: Model, turns: &[(usize, Turn)], world: &mut W) {

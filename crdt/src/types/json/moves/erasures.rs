@@ -121,6 +121,24 @@ impl<A: Actor> Moves<'_, A> {
         erased.minus(&needed)
     }
 
+    /// Gives a slot to each element whose own has become a tombstone on the way. It would neither show nor be a conflict.
+    pub(super) fn restore_slots(&self, root: &mut Edit<'_, Json<A>>) -> Result<bool, Error<A>> {
+        let mut unplaced = Vec::new();
+        if !self.all.is_empty() {
+            self.state.each_open_place(&mut |address, place, _| {
+                let Some(list) = place.fields.array.store() else { return };
+                for (id, value, is_present) in list.stored_items() {
+                    if is_present && value.shows() && list.slot_of_item(id).or_else(|| list.written_slot(id)).is_none()
+                    {
+                        unplaced.push((address.to_vec(), id));
+                    }
+                }
+            });
+        }
+        let Some((array, id)) = unplaced.pop() else { return Ok(false) };
+        root.at_address(&array, &mut |array| array.list().restore_item(id)).map(|()| true)
+    }
+
     /// Makes conflicts of removed elements that have moved to members, where they had these dots.
     pub(super) fn remove_members(&self, root: &mut Edit<'_, Json<A>>, dots: Dots<A>) -> Result<bool, Error<A>> {
         if dots.is_empty() {

@@ -302,7 +302,7 @@ impl<A: Actor> Moves<'_, A> {
         let Some(target) = self.destination(it.id()) else { return Ok(()) };
         let mut carried = it.carried.clone();
         carried.union(load.dots);
-        let edits = self.renaming(it).dots(&load.from.map(|from| from.edits_among(load.dots)).unwrap_or_default());
+        let edits = load.from.map(|from| from.edits_among(load.dots)).unwrap_or_default();
         let copies = self.carry_to(root, it, load, target, findings)?;
         // A member that was removed stays so wherever it goes. A move that lacks its atom has seen that, and has kept it.
         for (_, note) in self.state.place_at(&it.source).map(|source| source.notes(&[Kind::Spared])).unwrap_or_default()
@@ -312,7 +312,8 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         let value = self.trace(it, &it.note.taken);
-        findings.versions.extend(self.edits_of_guessed_records(it, target, &value, &edits.intersection(&copies)));
+        let edits = self.renaming(it).dots(&edits).intersection(&copies);
+        findings.versions.extend(self.edits_of_guessed_records(it, target, &edits));
         for len in 0..=target.len() {
             // The earlier moves from that place have lost, or were undone.
             let takers = self.at(&target[..len]).iter().filter(|next| overlaps(&next.carried, &value));
@@ -324,18 +325,12 @@ impl<A: Actor> Moves<'_, A> {
     }
 
     /// Returns the versions to list if a set has guessed at a moved value since it arrived. Edits that follow have not seen that.
-    fn edits_of_guessed_records(
-        &self,
-        it: &Move<A>,
-        target: &[Link<A>],
-        value: &Dots<A>,
-        edits: &Dots<A>,
-    ) -> Vec<Version<A>> {
+    fn edits_of_guessed_records(&self, it: &Move<A>, target: &[Link<A>], edits: &Dots<A>) -> Vec<Version<A>> {
         let mut versions = Vec::new();
         let (Some(copy), Some(witness)) = (self.state.place_at(target), edits.dots().next()) else { return versions };
         copy.each_open_place(&mut |inside, place, _| {
             for (dot, guess) in place.guesses() {
-                if overlaps(&guess.seen, value) && !self.brought_by(it).contains(dot) {
+                if overlaps(&guess.seen, &self.trace(it, &it.note.taken)) && !self.brought_by(it).contains(dot) {
                     let (address, witness) = ([target, inside].concat(), witness.clone());
                     versions.push(Version { address, witness, cause: guess.key, edits: edits.clone(), value: None });
                 }

@@ -123,7 +123,8 @@ impl<'j, A: Actor> Moves<'j, A> {
             || self.dismiss_migrated(root, &findings.migrated)?
             || self.list_removed_records(root, &findings.journal)?
             || self.rescue(root, &findings.journal)?
-            || self.list_stray_followers(root)?)
+            || self.list_stray_followers(root)?
+            || self.restore_slots(root)?)
     }
 
     pub(super) fn renaming(&self, it: &Move<A>) -> Renaming<A> {

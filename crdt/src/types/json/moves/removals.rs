@@ -79,11 +79,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
             whole.absorb(place);
         }
         // A set of words may have followed a move without its erasures.
-        whole.contents.each_open_place(&mut |_, text, _| {
-            for (_, set) in text.replacements() {
-                whole.omitted.union(&set.removed);
-            }
-        });
+        whole.contents.each_open_place(&mut |_, text, _| whole.omitted.union(&text.overwritten_words()));
         let erased = whole.contents.part(&whole.omitted);
         let change = self.apart(&whole.contents, &mut |element| element.erase(&erased))?;
         change.apply_to(&mut whole.contents);

@@ -38,13 +38,36 @@ impl<A: Actor> ConflictNote<A> {
 
     /// Returns whether it is about the same cause as another, and about all its edits.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        self.cause == other.cause && self.edits.covers(&other.edits) && !self.is_of_other_record(&other.value)
+        self.cause == other.cause && self.edits.covers(&other.edits)
     }
 
-    /// Returns whether its value and another have different ids. Such records have shared a member, and either may have had the edits.
-    pub(crate) fn is_of_other_record(&self, value: &[u8]) -> bool {
-        let id_in = |listed: &[u8]| align::id_of(serde_json::from_slice::<Value>(listed).ok()?.get(0)?).cloned();
-        id_in(&self.value).is_some_and(|own| id_in(value).is_some_and(|other| other != own))
+    /// Returns whether the value of a note that this one includes may have edits that its own lacks. A note claims each erased edit that its
+    /// replica had seen, also one of another record or copy that has had the same member.
+    pub(crate) fn may_lack_edits_of(&self, edits: &CausalContext<A>, value: &[u8]) -> bool {
+        let parse = |listed: &[u8]| Some(serde_json::from_slice::<Value>(listed).ok()?.get_mut(0)?.take());
+        let Some((own, other)) = self.is_erased.then(|| parse(&self.value).zip(parse(value))).flatten() else {
+            return false;
+        };
+        match align::id_of(&own).zip(align::id_of(&other)) {
+            Some((id, other_id)) => id != other_id || (edits.covers(&self.edits) && !contains(&own, &other)),
+            None => self.cause != REMOVAL && own != other,
+        }
+    }
+}
+
+/// Returns whether a value has all members, elements and characters of another, in their order.
+fn contains(whole: &Value, part: &Value) -> bool {
+    match (whole, part) {
+        (Value::Object(_), Value::Object(members)) => members.iter().all(|(key, member)| contains(&whole[key], member)),
+        (Value::Array(all), Value::Array(elements)) => {
+            let mut rest = all.iter();
+            elements.iter().all(|element| rest.any(|it| contains(it, element)))
+        }
+        (Value::String(all), Value::String(text)) => {
+            let mut rest = all.chars();
+            text.chars().all(|character| rest.any(|it| it == character))
+        }
+        _ => whole == part,
     }
 }
 
