@@ -344,8 +344,8 @@ fn set_of_an_array_to_other_records_keeps_the_conflict_of_a_removed_one() {
 
 #[test]
 fn edit_of_a_record_that_an_undo_replaces_by_another_is_listed() {
-    let mut world = sharing(&json!({"list": [{"name": "Ann", "role": "cook", "team": "red"}]}));
-    world.edit(0, &Step::Set(path("list"), json!([{"name": "Bob", "role": "cook", "team": "red"}])));
+    let mut world = sharing(&json!({"list": [{"name": "Ann", "age": 30}]}));
+    world.edit(0, &Step::Set(path("list"), json!([{"name": "Bob", "age": 30}])));
     world.settle();
     world.edit(0, &Step::Undo);
     world.edit(1, &Step::Set(path("list.0.drink"), "tea".into()));
