@@ -80,7 +80,8 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// Where that is a guess, a concurrent edit is a [conflict](Json::all_conflicts).
     ///
     /// An array of scalars gets the inserts and removals that make the difference. If elements are replaced, so is the whole
-    /// array: of concurrent ones, one shows and the others are its siblings.
+    /// array: of concurrent ones, one shows and the others are its siblings. An array with a removed element among its conflicts
+    /// is never replaced whole.
     ///
     /// It resolves the conflicts of this place, except removed elements that the value does not choose.
     ///

@@ -195,10 +195,12 @@ impl<'j, A: Actor> Search<'j, A> {
             if has_unlisted_edits || differs_from_listed {
                 values.push(place.to_value());
             }
-            if !values.is_empty() && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty())) {
+            if !values.is_empty()
+                && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty() && !it.note.is_of_lost_set()))
+            {
                 self.add(ConflictKind::RemovedElement, place, [vec![Value::Null], values].concat(), listed);
             }
-        } else if !place.shows() && listed.iter().any(|it| it.note.is_erased) {
+        } else if !place.shows() && listed.iter().any(|it| it.note.is_erased && !it.note.is_of_lost_set()) {
             self.add(ConflictKind::RemovedElement, place, [vec![Value::Null], values].concat(), listed);
         } else if !values.is_empty() {
             let shown = place.to_value();
@@ -393,7 +395,11 @@ impl<A: Actor> Json<A> {
                     && (!note.edits.is_empty() || other.value == note.value)
                     && !other.may_lack_edits_of(&note.edits, &note.value)
             });
-            if !is_repeated && !resolved.iter().any(|(_, resolution)| resolution.includes(note)) {
+            // 0.6.0 resolves a lost set without its characters.
+            let resolves = |it: &ConflictNote<A>| {
+                it.includes(note) || (note.is_of_lost_set() && it.id == note.id && it.edits.is_empty())
+            };
+            if !is_repeated && !resolved.iter().any(|(_, resolution)| resolves(resolution)) {
                 open.push(note.clone());
             }
         }

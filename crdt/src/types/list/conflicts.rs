@@ -85,6 +85,14 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
         self.insert_slot(index, ItemId(id.clone()))
     }
 
+    /// Gives an element that has no slot one at its former index.
+    #[cfg(feature = "json")]
+    pub(crate) fn restore_slot(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
+        let index = self.base.map_or(0, |list| list.former_index(id)).min(self.len());
+        self.clean(index, 1)?;
+        self.insert_slot(index, ItemId(id.clone()))
+    }
+
     pub(super) fn presence(&mut self, id: ItemId<A>) -> Edit<'_, DotSet<A>> {
         self.items().into_at(id).into_field(|item| &item.present, |item| &mut item.present)
     }

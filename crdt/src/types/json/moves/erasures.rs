@@ -136,7 +136,7 @@ impl<A: Actor> Moves<'_, A> {
             });
         }
         let Some((array, id)) = unplaced.pop() else { return Ok(false) };
-        root.at_address(&array, &mut |array| array.list().restore_item(id)).map(|()| true)
+        root.at_address(&array, &mut |array| array.list().restore_slot(id)).map(|()| true)
     }
 
     /// Makes conflicts of removed elements that have moved to members, where they had these dots.

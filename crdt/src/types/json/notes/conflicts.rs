@@ -36,6 +36,11 @@ impl<A: Actor> ConflictNote<A> {
         if self.is_erased { Note { other: self.edits, ..note } } else { Note { dots: self.edits, ..note } }
     }
 
+    /// Returns whether it lists the words of a set that has lost against another.
+    pub(crate) fn is_of_lost_set(&self) -> bool {
+        self.is_erased && self.cause != REMOVAL
+    }
+
     /// Returns whether it is about the same cause as another, and about all its edits.
     pub(crate) fn includes(&self, other: &Self) -> bool {
         self.cause == other.cause && self.edits.covers(&other.edits)
@@ -50,7 +55,7 @@ impl<A: Actor> ConflictNote<A> {
         };
         match align::id_of(&own).zip(align::id_of(&other)) {
             Some((id, other_id)) => id != other_id || (edits.covers(&self.edits) && !contains(&own, &other)),
-            None => self.cause != REMOVAL && own != other,
+            None => self.is_of_lost_set() && own != other,
         }
     }
 }
