@@ -181,7 +181,7 @@ struct World<'c> {
     dots_known_before_clear: Context,
     /// The dots of the delta that a node is handling.
     arriving_dots: Context,
-    /// The time at which a node last created a dot, or received a page of a transfer.
+    /// The time at which a node's clock last grew, or it received a page of a transfer.
     last_progress_ms: u64,
     pending_requests: BTreeMap<RequestId, Request>,
     last_request_id: u64,

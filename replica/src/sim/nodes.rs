@@ -239,7 +239,7 @@ impl World<'_> {
         let new_dots = core.clock(partition()).map_or_else(Context::new, |clock| clock.minus(&before));
         // A queued clear can run in the turn that brings the events which it has waited for.
         self.dots_known_before_clear.union(&new_dots);
-        if new_dots.stretches().any(|(first, _)| first.actor.node == self.nodes[n].id) {
+        if !new_dots.is_empty() {
             self.last_progress_ms = self.now_ms;
         }
         if new_dots.len() > MANY_EVENTS {
