@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
-use causal::{Actor, Hlc};
+use causal::{Actor, CausalContext, Hlc};
 use serde_json::{Map, Value};
 
 use crate::kernel::renaming::{after, push_pair};
+use crate::kernel::repair::Link;
 use crate::kernel::undo::Renames;
 use crate::types::json::INITIAL;
 use crate::types::json::align;
@@ -80,8 +81,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// Where that is a guess, a concurrent edit is a [conflict](Json::all_conflicts).
     ///
     /// An array of scalars gets the inserts and removals that make the difference. If elements are replaced, so is the whole
-    /// array: of concurrent ones, one shows and the others are its siblings. An array with a removed element among its conflicts
-    /// is never replaced whole.
+    /// array: of concurrent ones, one shows and the others are its siblings.
     ///
     /// It resolves the conflicts of this place, except removed elements that the value does not choose.
     ///
@@ -262,9 +262,7 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
             old.iter().all(|it| it.is_scalar()) && !values.iter().any(|it| it.is_object() || it.is_array());
         let found = if has_scalars { align::scalars(&old, values) } else { align::elements(&old, values) };
         let has_arrival = values.iter().any(|value| arrivals.contains_key(&key_of(value)));
-        // A new array would lack the removed elements that are conflicts.
-        let has_conflicts = || array.find_conflicts(false).iter().any(|it| !it.address.is_empty());
-        if found.is_replacement && !has_arrival && !has_conflicts() {
+        if found.is_replacement && !has_arrival {
             let keeps = found.origins.iter().any(|origin| *origin != Origin::New);
             return if keeps { self.replace_scalars(array, values, &found.origins).map(|()| true) } else { Ok(false) };
         }
@@ -318,7 +316,23 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     }
 
     fn replace(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
-        self.clear_value().and_then(|()| self.fill_with(value, like, arrivals))
+        self.clear_for(value)?;
+        self.fill_with(value, like, arrivals)
+    }
+
+    /// Removes the value. The conflicts of removed elements or records stay if `new` is a container of their kind.
+    fn clear_for(&mut self, new: &Value) -> Result<(), Error<A>> {
+        let Some(old) = self.base.filter(|_| new.is_array() || new.is_object()) else { return self.clear_value() };
+        let mut kept = CausalContext::new();
+        for found in old.find_conflicts(false).into_iter().filter(|it| it.kind == ConflictKind::RemovedElement) {
+            if let ([Link::Item(_)], Value::Array(_)) | ([Link::Key(_)], Value::Object(_)) = (&found.address[..], new) {
+                kept.union(&found.place.dots());
+            }
+        }
+        if kept.is_empty() {
+            return self.clear_value();
+        }
+        Edit { base: Some(&old.part(&old.dots().minus(&kept))), ..self.reborrow() }.clear()
     }
 
     /// Writes a value to an empty place. A string becomes a text where `like` has one.

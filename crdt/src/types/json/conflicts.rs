@@ -101,7 +101,7 @@ pub(super) struct Found<'j, A: Actor> {
     pub(super) address: Address<A>,
     /// The number of links of the address that lead to places which show.
     shown_len: usize,
-    place: &'j Json<A>,
+    pub(super) place: &'j Json<A>,
     pub(super) values: Vec<Value>,
     /// The notes of its values after the first, as far as they have any.
     listed: Vec<Listed<A>>,
@@ -195,9 +195,8 @@ impl<'j, A: Actor> Search<'j, A> {
             if has_unlisted_edits || differs_from_listed {
                 values.push(place.to_value());
             }
-            if !values.is_empty()
-                && (place.shows() || listed.iter().any(|it| !it.note.edits.is_empty() && !it.note.is_of_lost_set()))
-            {
+            let lists_an_edit = listed.iter().any(|it| !it.note.edits.is_empty() && !it.note.is_of_lost_set());
+            if !values.is_empty() && (place.shows() || lists_an_edit) {
                 self.add(ConflictKind::RemovedElement, place, [vec![Value::Null], values].concat(), listed);
             }
         } else if !place.shows() && listed.iter().any(|it| it.note.is_erased && !it.note.is_of_lost_set()) {

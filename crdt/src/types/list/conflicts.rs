@@ -79,14 +79,11 @@ impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
 
     /// Makes a removed item an element again. Replicas that each do so make one element.
     pub(crate) fn restore_item(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
-        let index = self.base.map_or(0, |list| list.former_index(id)).min(self.len());
-        self.clean(index, 1)?;
         self.presence(ItemId(id.clone())).mint(|_| ())?;
-        self.insert_slot(index, ItemId(id.clone()))
+        self.restore_slot(id)
     }
 
     /// Gives an element that has no slot one at its former index.
-    #[cfg(feature = "json")]
     pub(crate) fn restore_slot(&mut self, id: &Dot<A>) -> Result<(), Error<A>> {
         let index = self.base.map_or(0, |list| list.former_index(id)).min(self.len());
         self.clean(index, 1)?;

@@ -343,6 +343,23 @@ fn set_of_an_array_to_other_records_keeps_the_conflict_of_a_removed_one() {
 }
 
 #[test]
+fn concurrent_sets_of_an_array_with_a_removed_element_are_siblings_and_keep_its_conflict() {
+    let mut world = sharing(&json!({"list": [{"id": 1}, 1, 2]}));
+    world.edit(0, &Step::Remove(path("list.0")));
+    world.edit(1, &Step::Set(path("list.0.title"), "tea".into()));
+    world.settle();
+    world.edit(0, &Step::Set(path("list"), json!([3, 4])));
+    world.edit(1, &Step::Set(path("list"), json!([5, 6])));
+    let view = settled(&mut world);
+    assert!([json!([3, 4]), json!([5, 6])].contains(&view.value["list"]), "{view:?}");
+    assert!(["[3,4]", "[5,6]", "tea"].iter().all(|it| is_listed(&view, it)), "{view:?}");
+
+    world.edit(0, &Step::Set(path("list"), json!([7, 8])));
+    let view = settled(&mut world);
+    assert!(view.value["list"] == json!([7, 8]) && view.conflicts.len() == 1 && is_listed(&view, "tea"), "{view:?}");
+}
+
+#[test]
 fn edit_of_a_record_that_an_undo_replaces_by_another_is_listed() {
     let mut world = sharing(&json!({"list": [{"name": "Ann", "age": 30}]}));
     world.edit(0, &Step::Set(path("list"), json!([{"name": "Bob", "age": 30}])));

@@ -174,7 +174,7 @@ impl<A: Actor> Shown<A> {
 
 impl<A: Actor> Json<A> {
     /// Returns the order of these characters or slots. Of several copies of one, it takes the one that shows now, or else one
-    /// that was `live`. A value that was sent back has the tombstones of its originals too, which come last.
+    /// that was `live`. Any other is the last choice: a value that was sent back has the tombstones of its originals too.
     fn order_of(&self, dots: &Dots<A>, live: &Dots<A>, lineage: &Lineage<A>) -> Order<A> {
         let mut entries = self.entries();
         entries.retain(|entry| dots.contains(&entry.dot));
