@@ -304,3 +304,20 @@ fn typing_in_a_text_that_a_node_writes_anew_is_listed_with_the_whole_text() {
     phone.edit(|root| root.restore(&conflict.id)).unwrap();
     assert_eq!((phone.to_value()["text"].as_str(), phone.all_conflicts()), (Some("Hello wide world"), vec![]));
 }
+
+#[test]
+fn edit_of_a_record_that_was_replaced_and_then_moved_is_listed_after_a_compaction() {
+    let mut world = Devices::new(1);
+    world.edit(1, &Step::Set(path("plain"), serde_json::json!([{"name": "Ann", "age": 30}])));
+    world.settle();
+    world.edit(0, &Step::Set(path("plain.0.drink"), "tea".into()));
+    world.edit(1, &Step::Set(path("plain"), serde_json::json!([{"name": "Bob", "age": 30}])));
+    world.edit(1, &Step::Move(path("plain.0"), path("done.0")));
+    world.sync(1, 3);
+    let Node { hub, author, .. } = &mut world.node;
+    hub.compact_early(author, START_MS + 1_000, crdt::hub::Horizon::Now, true).unwrap();
+    world.node.store(crdt::hub::Part::Snapshot);
+    world.settle();
+    let view = world.read(3);
+    assert!(matches!(&view.conflicts[..], [(.., values)] if values[1]["drink"] == "tea"), "{view:?}");
+}

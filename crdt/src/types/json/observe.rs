@@ -244,7 +244,8 @@ impl<'o, A: Actor> Observer<'o, A> {
             }
             // If this replica has never had the value, what it has there belongs to an earlier one.
             if self.findings.is_due && note.takes_all && !known.is_empty() && !self.holds_other_value(ours, note) {
-                self.findings.unseen.push((note.stamp.id.clone(), live.minus(&note.taken)));
+                let unseen = live.minus(&note.taken).minus(&self.left_by_earlier_values(ours, note));
+                self.findings.unseen.push((note.stamp.id.clone(), unseen));
             }
         }
         for (_, arrival) in theirs.arrivals().into_iter().filter(|(dot, _)| !own.contains(dot)) {
@@ -301,6 +302,17 @@ impl<'o, A: Actor> Observer<'o, A> {
         // A record that was removed while it moved here has lost its atom.
         let is_other_remnant = has_other_id && ours.has_note(Kind::Spared);
         is_back || (is_member(&self.address) && (is_other || is_other_remnant))
+    }
+
+    /// Returns the dots that were at the source of a move before its value arrived there.
+    fn left_by_earlier_values(&self, ours: &Json<A>, moved: &Departure<A>) -> CausalContext<A> {
+        let mut earlier = CausalContext::new();
+        for (id, dots) in self.findings.displaced.iter().filter(|(_, dots)| !overlaps(dots, &moved.taken)) {
+            if ours.arrivals().iter().any(|(_, arrival)| arrival.stamp.id == *id) {
+                earlier.union(dots);
+            }
+        }
+        earlier
     }
 
     /// Notes dots that the state lacks as erased, unless they have moved, or were dropped with a whole element.

@@ -60,9 +60,11 @@ impl Nodes {
     /// Gives both nodes the parts that neither has replaced.
     fn exchange(&mut self) {
         let [one, other] = self.nodes.each_ref().map(|node| &node.parts);
-        let mut parts = one.clone();
-        parts.retain(|part| other.contains(part) || !self.common.contains(part));
-        parts.extend(other.iter().filter(|part| !one.contains(part) && !self.common.contains(part)).cloned());
+        // A snapshot is new even if it equals one of the parts that it has replaced.
+        let is_new =
+            |part, own: &[Vec<u8>]| !self.common.contains(part) || self.common.iter().any(|it| !own.contains(it));
+        let mut parts = Vec::from_iter(one.iter().filter(|part| other.contains(part) || is_new(part, one)).cloned());
+        parts.extend(other.iter().filter(|part| !one.contains(part) && is_new(part, other)).cloned());
         for node in &mut self.nodes {
             node.parts = parts.clone();
             node.load();
@@ -146,7 +148,7 @@ fn edits_through_two_nodes_leave_no_fragment() {
 fn rare_runs_that_once_failed_hold() {
     const ALL: &[u64] = &[
         251, 547, 562, 655, 780, 796, 1036, 1062, 1629, 1801, 2077, 2472, 5104, 5557, 6297, 6997, 7335, 7611, 8660,
-        8995, 9789, 10612, 14200, 14296, 15440, 17636, 20756, 23538, 29208, 32280, 34727, 52018,
+        8995, 9789, 10612, 14200, 14296, 15440, 17636, 20756, 23538, 29208, 32280, 34727, 52018, 52317, 57033,
     ];
     const KEYED: &[u64] = &[
         224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1312, 1441, 1910, 3022, 4560, 6008, 6105,

@@ -312,8 +312,13 @@ impl<A: Actor> Moves<'_, A> {
             }
         }
         let value = self.trace(it, &it.note.taken);
+        // Edits that have shown here are concurrent with all that has arrived since.
+        let mut known = self.brought_by(it);
+        if !findings.unshown.covers(&edits) {
+            known = known.minus(&self.trace(it, &it.note.taken.intersection(&findings.unshown)));
+        }
         let edits = self.renaming(it).dots(&edits).intersection(&copies);
-        findings.versions.extend(self.edits_of_guessed_records(it, target, &edits));
+        findings.versions.extend(self.edits_of_guessed_records(it, target, &edits, &known));
         for len in 0..=target.len() {
             // The earlier moves from that place have lost, or were undone.
             let takers = self.at(&target[..len]).iter().filter(|next| overlaps(&next.carried, &value));
@@ -324,13 +329,19 @@ impl<A: Actor> Moves<'_, A> {
         Ok(())
     }
 
-    /// Returns the versions to list if a set has guessed at a moved value since it arrived. Edits that follow have not seen that.
-    fn edits_of_guessed_records(&self, it: &Move<A>, target: &[Link<A>], edits: &Dots<A>) -> Vec<Version<A>> {
+    /// Returns the versions to list if a set has guessed at a moved value. The edits that follow it may have seen only the `known` dots.
+    fn edits_of_guessed_records(
+        &self,
+        it: &Move<A>,
+        target: &[Link<A>],
+        edits: &Dots<A>,
+        known: &Dots<A>,
+    ) -> Vec<Version<A>> {
         let mut versions = Vec::new();
         let (Some(copy), Some(witness)) = (self.state.place_at(target), edits.dots().next()) else { return versions };
         copy.each_open_place(&mut |inside, place, _| {
             for (dot, guess) in place.guesses() {
-                if overlaps(&guess.seen, &self.trace(it, &it.note.taken)) && !self.brought_by(it).contains(dot) {
+                if overlaps(&guess.seen, &self.trace(it, &it.note.taken)) && !known.contains(dot) {
                     let (address, witness) = ([target, inside].concat(), witness.clone());
                     versions.push(Version { address, witness, cause: guess.key, edits: edits.clone(), value: None });
                 }
