@@ -53,3 +53,19 @@ fn deletion_leaves_the_elements_of_a_concurrent_burst_or_large_command() {
         client.until(&format!("DOT.EXPLAIN {key}"), |cells| !cells.contains("note H"));
     }
 }
+
+#[test]
+#[ignore = "long: starts a cluster"]
+fn additions_in_a_healthy_cluster_are_no_merges() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    let mut subscribers = nodes.each_ref().map(|node| node.client());
+    for subscriber in &mut subscribers {
+        subscriber.run("SUBSCRIBE __dot__:merges:visitors");
+    }
+    add_each(&mut nodes[0].client(), "visitors", 0..20);
+    until_synced(&nodes.each_ref());
+    for subscriber in &mut subscribers {
+        assert_eq!(subscriber.run("PING"), "pong\n");
+    }
+}

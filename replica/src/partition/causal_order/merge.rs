@@ -220,7 +220,8 @@ impl Partition {
         // An author that has seen another type removes it first, so one that is still here is concurrent too.
         let is_new_type =
             id.kind.makes_key() && cell.state.live.is_empty() && open.record.live_cells_by_kind.of(id.kind) == 0;
-        let merges = cell.state.live.dots().any(is_concurrent) || (is_new_type && open.record.is_present());
+        let merges = is_reported(open, id)
+            && (cell.state.live.dots().any(is_concurrent) || (is_new_type && open.record.is_present()));
         // Equal siblings count as one, so the note of a merge needs the bytes of a large value.
         if merges
             && id.kind == CellKind::Value
@@ -365,7 +366,7 @@ impl Partition {
                     search.note(id.kind, [&before, live, &after], clock);
                 }
                 cell.state.live = after;
-                if outcome.changed() {
+                if outcome.changed() && is_reported(open, id) {
                     merged.record_merge(&open.key, id, &before, &cell.state.live);
                 }
             }
@@ -436,6 +437,11 @@ impl Merged {
             });
         }
     }
+}
+
+/// Returns whether the merges of a cell are reported. The notes of a string are not: they have siblings without any concurrency.
+fn is_reported(open: &OpenKey, id: &CellId) -> bool {
+    id.kind != CellKind::Note || open.record.value.live.is_empty()
 }
 
 /// Returns whether the entry is a counter reset, which is deleted once it has settled.
