@@ -178,12 +178,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
-        place.delta.is_cleaned = true;
-        if let Some(base) = place.base.filter(|base| base.index.is_some()) {
-            place.slots().remove_hidden(&base.slots, &base.slots.dots().minus(&base.view().dots()));
-        }
-        place.slots().clear()?;
-        place.items().clear()
+        place.clear_except(&|_| false)
     }
 
     fn part(&self, dots: &CausalContext<A>) -> Self {
@@ -335,6 +330,16 @@ impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
 
     fn slots(&mut self) -> Edit<'_, Seq<A, Slot<A>>> {
         self.field(|list| list.view(), |list| &mut list.slots)
+    }
+
+    /// Removes all elements, and the contents of the removed ones that are not kept.
+    pub(crate) fn clear_except(&mut self, is_kept: &dyn Fn(&Dot<A>) -> bool) -> Result<(), Error<A>> {
+        self.delta.is_cleaned = true;
+        if let Some(base) = self.base.filter(|base| base.index.is_some()) {
+            self.slots().remove_hidden(&base.slots, &base.slots.dots().minus(&base.view().dots()));
+        }
+        self.slots().clear()?;
+        self.items().clear_except(&|id| is_kept(&id.0))
     }
 
     fn items(&mut self) -> Edit<'_, AwMap<ItemId<A>, Item<S>>> {

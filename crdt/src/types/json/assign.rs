@@ -1,8 +1,9 @@
 //! Sets a value by writing only what differs, so that the rest keeps its identity and concurrent edits.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
-use causal::{Actor, CausalContext, Hlc};
+use causal::{Actor, Hlc};
 use serde_json::{Map, Value};
 
 use crate::kernel::renaming::{after, push_pair};
@@ -135,7 +136,12 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         if !arrivals.is_empty() {
             old = Cow::Owned(self.current());
         }
-        if replaces { self.replace(value, Some(&old), arrivals) } else { self.assign(&old, value, arrivals) }?;
+        if replaces {
+            self.clear_for(&old, value)?;
+            self.fill_with(value, Some(&old), arrivals)?;
+        } else {
+            self.assign(&old, value, arrivals)?;
+        }
         debug_assert!(arrivals.is_empty(), "every record that has left arrives");
         Ok(())
     }
@@ -215,7 +221,11 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
             (Some(Atom::Text), Value::String(string)) => self.assign_words(old, string)?,
             _ => false,
         };
-        if is_done { Ok(()) } else { self.replace(value, Some(old).filter(|old| old.is_text()), arrivals) }
+        if is_done {
+            return Ok(());
+        }
+        self.clear_for(old, value)?;
+        self.fill_with(value, Some(old).filter(|old| old.is_text()), arrivals)
     }
 
     /// Notes that the value which replaces this one may be another record.
@@ -277,7 +287,9 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
 
     /// Replaces an array of scalars, and notes which elements it has kept. A concurrent removal of one then removes it again.
     fn replace_scalars(&mut self, old: &Json<A>, values: &[Value], origins: &[Origin]) -> Result<(), Error<A>> {
-        self.replace(&values.into(), None, &mut Arrivals::new())?;
+        let array = values.into();
+        self.clear_for(old, &array)?;
+        self.fill(&array, None)?;
         let (Some(note), Some(list)) = (self.new_note(Kind::Kept)?, old.array()) else { return Ok(()) };
         let mut kept = Rewrite::new(SCALAR_DOTS, old.atom_dots());
         for (index, origin) in origins.iter().enumerate() {
@@ -315,24 +327,21 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
         Ok(())
     }
 
-    fn replace(&mut self, value: &Value, like: Option<&Json<A>>, arrivals: &mut Arrivals<A>) -> Result<(), Error<A>> {
-        self.clear_for(value)?;
-        self.fill_with(value, like, arrivals)
-    }
-
-    /// Removes the value. The conflicts of removed elements or records stay if `new` is a container of their kind.
-    fn clear_for(&mut self, new: &Value) -> Result<(), Error<A>> {
-        let Some(old) = self.base.filter(|_| new.is_array() || new.is_object()) else { return self.clear_value() };
-        let mut kept = CausalContext::new();
-        for found in old.find_conflicts(false).into_iter().filter(|it| it.kind == ConflictKind::RemovedElement) {
+    /// Removes the `old` value for a new one. The conflicts of its removed elements or records stay if that is of the same kind.
+    fn clear_for(&mut self, old: &Json<A>, new: &Value) -> Result<(), Error<A>> {
+        let mut kept = BTreeSet::new();
+        let conflicts = if new.is_array() || new.is_object() { old.find_conflicts(false) } else { Vec::new() };
+        for found in conflicts.into_iter().filter(|it| it.kind == ConflictKind::RemovedElement) {
             if let ([Link::Item(_)], Value::Array(_)) | ([Link::Key(_)], Value::Object(_)) = (&found.address[..], new) {
-                kept.union(&found.place.dots());
+                kept.extend(found.address);
             }
         }
         if kept.is_empty() {
             return self.clear_value();
         }
-        Edit { base: Some(&old.part(&old.dots().minus(&kept))), ..self.reborrow() }.clear()
+        self.clear_without_children()?;
+        self.list().clear_except(&|id| kept.contains(&Link::Item(id.clone())))?;
+        self.members().clear_except(&|key| kept.contains(&Link::Key(key.as_str().into())))
     }
 
     /// Writes a value to an empty place. A string becomes a text where `like` has one.

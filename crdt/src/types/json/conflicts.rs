@@ -102,7 +102,7 @@ pub(super) struct Found<'j, A: Actor> {
     pub(super) address: Address<A>,
     /// The number of links of the address that lead to places which show.
     shown_len: usize,
-    pub(super) place: &'j Json<A>,
+    place: &'j Json<A>,
     pub(super) values: Vec<Value>,
     /// The notes of its values after the first, as far as they have any.
     listed: Vec<Listed<A>>,

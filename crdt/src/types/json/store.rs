@@ -108,6 +108,31 @@ impl<A: Actor> Json<A> {
     }
 }
 
+impl<A: Actor> Edit<'_, Json<A>> {
+    /// Removes all at this place but its members and elements.
+    pub(super) fn clear_without_children(&mut self) -> Result<(), Error<A>> {
+        if let Some((base, view)) = self.base.and_then(|base| Some((base, base.text_view()?))) {
+            self.delta.list();
+            let mut text = self.shown_text();
+            text.characters().remove_hidden(base.fields.text.or_empty().characters(), &view.rivals.hidden());
+            text.clear()?;
+        } else {
+            self.fields().field(|it| &it.text, |it| &mut it.text).clear()?;
+        }
+        self.fields().field(|it| &it.atoms, |it| &mut it.atoms).clear()?;
+        if self.base.into_iter().chain([&*self.delta]).any(|it| it.note_kinds().next().is_some()) {
+            // These notes are for edits that arrive later.
+            let leaves = self.session.is_erasing;
+            let stays = |kind: Kind| kind.stays() || (!leaves && matches!(kind, Kind::Kept | Kind::Resolved));
+            let is_reinsertion = |marks: &[_]| Note::from_marks(marks).is_some_and(|note| note.is_reinsertion());
+            self.counter().clear_except(|marks| Kind::of(marks).is_some_and(stays) && !is_reinsertion(marks))?;
+        } else {
+            self.fields().field(|it| &it.increments, |it| &mut it.increments).clear()?;
+        }
+        Ok(())
+    }
+}
+
 impl<A: Actor> DotStore for Json<A> {
     type Actor = A;
 
@@ -185,24 +210,7 @@ impl<A: Actor> DotStore for Json<A> {
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
-        if let Some((base, view)) = place.base.and_then(|base| Some((base, base.text_view()?))) {
-            place.delta.list();
-            let mut text = place.shown_text();
-            text.characters().remove_hidden(base.fields.text.or_empty().characters(), &view.rivals.hidden());
-            text.clear()?;
-        } else {
-            place.fields().field(|it| &it.text, |it| &mut it.text).clear()?;
-        }
-        place.fields().field(|it| &it.atoms, |it| &mut it.atoms).clear()?;
-        if place.base.into_iter().chain([&*place.delta]).any(|it| it.note_kinds().next().is_some()) {
-            // These notes are for edits that arrive later.
-            let leaves = place.session.is_erasing;
-            let stays = |kind: Kind| kind.stays() || (!leaves && matches!(kind, Kind::Kept | Kind::Resolved));
-            let is_reinsertion = |marks: &[_]| Note::from_marks(marks).is_some_and(|note| note.is_reinsertion());
-            place.counter().clear_except(|marks| Kind::of(marks).is_some_and(stays) && !is_reinsertion(marks))?;
-        } else {
-            place.fields().field(|it| &it.increments, |it| &mut it.increments).clear()?;
-        }
+        place.clear_without_children()?;
         place.fields().field(|it| &it.array, |it| &mut it.array).clear()?;
         place.fields().field(|it| &it.object, |it| &mut it.object).clear()
     }

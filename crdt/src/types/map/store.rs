@@ -48,6 +48,14 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     }
 }
 
+impl<K: Ord + Clone, S: DotStore> Edit<'_, AwMap<K, S>> {
+    pub(crate) fn clear_except(&mut self, is_kept: &dyn Fn(&K) -> bool) -> Result<(), Error<S::Actor>> {
+        let mut keys = self.field(|map| &map.entries, |map| &mut map.entries).keys();
+        keys.extend(self.base.and_then(AwMap::packed).into_iter().flat_map(|packed| packed.keys()).cloned());
+        keys.into_iter().filter(|key| !is_kept(key)).try_for_each(|key| S::clear(&mut self.at(key)))
+    }
+}
+
 impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
     type Actor = S::Actor;
 
@@ -101,9 +109,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
     }
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<S::Actor>> {
-        let mut keys = place.field(|map| &map.entries, |map| &mut map.entries).keys();
-        keys.extend(place.base.and_then(AwMap::packed).into_iter().flat_map(|packed| packed.keys()).cloned());
-        keys.into_iter().try_for_each(|key| S::clear(&mut place.at(key)))
+        place.clear_except(&|_| false)
     }
 
     fn part(&self, dots: &CausalContext<S::Actor>) -> Self {

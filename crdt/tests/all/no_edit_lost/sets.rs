@@ -231,3 +231,29 @@ fn equal_conflicts_in_the_records_of_two_writers_have_different_ids() {
     assert_eq!(merged(&mut docs).1, ["siblings"; 2]);
     assert_ne!(docs[0].all_conflicts()[0].id, docs[0].all_conflicts()[1].id);
 }
+
+#[test]
+fn edit_goes_on_in_an_array_that_it_has_replaced_beside_a_removed_element() {
+    let mut docs = pair(json!({"todo": [{"id": 1, "title": "shop", "tags": [{"id": 2}, 1, 2]}], "done": []}));
+    docs[0].edit(|root| root.at(&path("todo.0.tags"), |tags| tags.array().remove(0))).unwrap();
+    set(&mut docs[1], "todo.0.tags.0.name", "urgent");
+    assert_eq!(merged(&mut docs).1, ["removed-element"]);
+
+    let replace = |tags: &mut Edit<'_, Json>| {
+        tags.array().remove(0)?;
+        tags.set(json!([3, 4]))?;
+        assert_eq!(tags.array().len(), 2);
+        tags.array().remove(1)
+    };
+    docs[0].edit(|root| root.at(&path("todo.0.tags"), replace)).unwrap();
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value["todo"][0]["tags"], conflicts), (&json!([3]), vec!["removed-element"]));
+
+    let move_and_replace = |root: &mut Edit<'_, Json>| {
+        root.move_value(&path("todo.0"), &path("done.0"))?;
+        root.at(&path("done.0.tags"), |tags| tags.set(json!([5, 6])))
+    };
+    docs[0].edit(move_and_replace).unwrap();
+    let (value, conflicts) = merged(&mut docs);
+    assert_eq!((&value["done"][0]["tags"], conflicts), (&json!([5, 6]), vec!["removed-element"]));
+}
