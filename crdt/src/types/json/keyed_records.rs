@@ -57,7 +57,11 @@ impl<A: Actor> Json<A> {
     /// Returns the dots that the value does not show if the preferred ones win against their siblings.
     fn unshown_dots(&self, preferred: &Dots<A>) -> Dots<A> {
         let mut unshown = Dots::new();
+        self.each_waiting(&mut |dot| _ = unshown.insert(dot.clone()));
         self.each_place(&mut |_, place, is_removed| {
+            for (_, element) in place.elements_without_slots() {
+                unshown.union(&element.dots());
+            }
             if is_removed {
                 unshown.union(&place.dots());
             } else if place.has_rivals() {

@@ -27,6 +27,18 @@ impl<A: Actor> Json<A> {
         }
         dots
     }
+
+    /// Returns the elements that neither show nor are removed, with their ids.
+    pub(crate) fn elements_without_slots(&self) -> Vec<(&Dot<A>, &Self)> {
+        let Some(list) = self.fields.array.store() else { return Vec::new() };
+        let mut elements = Vec::new();
+        for (id, value, is_present) in list.stored_items() {
+            if is_present && value.shows() && list.slot_of_item(id).or_else(|| list.written_slot(id)).is_none() {
+                elements.push((id, value));
+            }
+        }
+        elements
+    }
 }
 
 impl<A: Actor> Moves<'_, A> {
@@ -126,13 +138,7 @@ impl<A: Actor> Moves<'_, A> {
         let mut unplaced = Vec::new();
         if !self.all.is_empty() {
             self.state.each_open_place(&mut |address, place, _| {
-                let Some(list) = place.fields.array.store() else { return };
-                for (id, value, is_present) in list.stored_items() {
-                    if is_present && value.shows() && list.slot_of_item(id).or_else(|| list.written_slot(id)).is_none()
-                    {
-                        unplaced.push((address.to_vec(), id));
-                    }
-                }
+                unplaced.extend(place.elements_without_slots().into_iter().map(|(id, _)| (address.to_vec(), id)));
             });
         }
         let Some((array, id)) = unplaced.pop() else { return Ok(false) };
