@@ -3,7 +3,7 @@
 //! and large keys. It is one run on one machine.
 //!
 //! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind, conda-forge's valkey-server and kvrocks,
-//! and takes about half an hour in full. Both servers run with the same durability: `appendfsync everysec` against
+//! and takes about an hour in full. Both servers run with the same durability: `appendfsync everysec` against
 //! `--durability interval`, and `appendfsync always` against `--durability always`.
 //!
 //! The output has one tab-separated line per figure: name, ours, peer or target, ratio. A ratio is printed only against

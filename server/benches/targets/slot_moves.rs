@@ -29,21 +29,18 @@ fn gather_and_spread(directory: &Path) {
     }
 }
 
-/// Two nodes join a default cluster of three, which then spreads its keys. The join includes ten idle seconds before the spread.
+/// Two nodes join a default cluster of three, and an operator then spreads its keys.
 fn grow(directory: &Path) {
     let cluster = Cluster::with_keys(directory, &[]);
+    let _joined = ["d", "e"].map(|name| join(&directory.join(name), &cluster.seed));
     let mut client = connect(cluster.ports[0]);
-    let mut wait_for = |field: &str| {
-        while !client.run("INFO").contains(field) {
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("filling\n0\ngiving-away\n0").count() == 5);
+    cluster.report("growth-spread", || {
+        assert_eq!(client.run("DOT.SLOTS SPREAD"), "OK");
+        while !client.run("INFO").contains("slot_move_in_progress:0") {
             std::thread::sleep(Duration::from_millis(200));
         }
-    };
-    let mut joined = Vec::new();
-    cluster.report("growth-join", || {
-        joined.extend(["d", "e"].map(|name| join(&directory.join(name), &cluster.seed)));
-        wait_for("one_slot:0");
     });
-    cluster.report("growth-spread", || wait_for("slot_move_in_progress:0"));
 }
 
 fn join(directory: &Path, seed: &str) -> (Server, u16, String) {
