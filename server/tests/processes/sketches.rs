@@ -1,4 +1,4 @@
-//! A burst of `PFADD`s in a cluster, beside a `DEL`.
+//! Bursts of `PFADD`s in a cluster.
 
 use std::ops::Range;
 
@@ -56,14 +56,18 @@ fn deletion_leaves_the_elements_of_a_concurrent_burst_or_large_command() {
 
 #[test]
 #[ignore = "long: starts a cluster"]
-fn additions_in_a_healthy_cluster_are_no_merges() {
+fn additions_in_a_healthy_cluster_are_no_merges_with_or_without_a_ttl() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let mut subscribers = nodes.each_ref().map(|node| node.client());
     for subscriber in &mut subscribers {
         subscriber.run("SUBSCRIBE __dot__:merges:visitors");
+        subscriber.run("SUBSCRIBE __dot__:merges:names");
     }
-    add_each(&mut nodes[0].client(), "visitors", 0..20);
+    let mut client = nodes[0].client();
+    add_each(&mut client, "visitors", 0..20);
+    client.run_all("EXPIRE visitors 1000; SADD names ann; EXPIRE names 1000; SADD names bob");
+    add_each(&mut client, "visitors", 20..40);
     until_synced(&nodes.each_ref());
     for subscriber in &mut subscribers {
         assert_eq!(subscriber.run("PING"), "pong\n");

@@ -424,6 +424,10 @@ impl Merged {
     }
 
     pub(crate) fn record_merge(&mut self, key: &[u8], cell: &CellId, before: &Cell, after: &Cell) {
+        // Each write to a key with a TTL puts the same time beside it.
+        if cell.kind == CellKind::Deadline && values_of(before).eq(values_of(after)) {
+            return;
+        }
         let dots_in = dots_only_in(after, before);
         let dots_out = dots_only_in(before, after);
         if (!dots_in.is_empty() || !dots_out.is_empty()) && !feed::is_hidden(key) {
@@ -452,6 +456,10 @@ fn is_reset(dot: &Dot, entry: &Entry) -> bool {
 /// Returns the number of siblings that the cell shows. A member, which has no value, counts as one.
 fn sibling_count(cell: &Cell) -> usize {
     reading::siblings(cell).len().max(usize::from(reading::is_present(cell)))
+}
+
+fn values_of(cell: &Cell) -> impl Iterator<Item = Vec<u8>> {
+    reading::siblings(cell).into_iter().map(|sibling| sibling.value.into_owned())
 }
 
 /// Returns the dots that are live in `cell` and not in `other`.
