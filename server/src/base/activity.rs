@@ -306,13 +306,14 @@ mod tests {
                 activity.register_worker(0);
                 let _ = released.recv();
             });
-            while activity.workers[0].probe.get().and_then(ThreadProbe::current_wait).is_none() {
-                std::thread::yield_now();
-            }
-            let mut watch = ActivityWatch::new(activity, Instant::now());
-            let loads = rounds(&mut watch, activity, 100);
+            // The rounds take no real time, and the thread may have shorter waits before the one without end.
+            let is_stuck = (0..1_000).any(|_| {
+                std::thread::sleep(ms(10));
+                let mut watch = ActivityWatch::new(activity, Instant::now());
+                rounds(&mut watch, activity, 100).last() == Some(&Load::Stuck(0))
+            });
             drop(release);
-            assert_eq!(loads.last(), Some(&Load::Stuck(0)));
+            assert!(is_stuck);
         });
     }
 }
