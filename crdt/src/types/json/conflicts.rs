@@ -346,8 +346,11 @@ impl<A: Actor> Json<A> {
 
     /// Returns the value in which these edits win against their siblings.
     pub(super) fn value_with(&self, edits: &CausalContext<A>) -> Value {
-        if self.fields.atoms.iter().any(|(dot, _)| edits.contains(dot)) && self.has_rivals() {
+        let has_rivals = self.has_rivals();
+        if has_rivals && overlaps(&self.atom_dots(), edits) {
             self.restricted_to(edits).to_value()
+        } else if has_rivals && let Some(kind) = self.kind_with(edits).filter(|kind| Some(*kind) != self.kind()) {
+            self.restricted_to(&self.dots_of_kind(kind)).value_with(edits)
         } else if self.is_object() {
             self.members().map(|(key, member)| (key.clone(), member.value_with(edits))).collect()
         } else if self.is_array() {

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::kernel::renaming::FIRST_DEFAULT;
 use crate::types::json::atom::Atom;
+use crate::types::json::moves::graph::overlaps;
 use crate::types::json::{Atoms, INITIAL, Json, MIGRATED};
 use crate::{DotSet, DotStore as _, List, Text};
 
@@ -295,6 +296,26 @@ impl<A: Actor> Json<A> {
             siblings.insert(if shows { 0 } else { siblings.len() }, dots.with(dot.clone()));
         }
         siblings
+    }
+
+    /// Returns the dots of all values of a kind at this place, with the later edits inside them.
+    pub(super) fn dots_of_kind(&self, kind: &Atom) -> CausalContext<A> {
+        let mut dots = match kind {
+            Atom::Object => self.fields.object.dots(),
+            Atom::Array => self.fields.array.dots(),
+            Atom::Text => self.fields.text.dots(),
+            number if number.is_number() => self.fields.increments.dots(),
+            _ => CausalContext::new(),
+        };
+        dots.extend(self.fields.atoms.iter().filter(|(_, atom)| atom.value == *kind).map(|(dot, _)| dot.clone()));
+        dots
+    }
+
+    /// Returns the kind of value that one of these edits has written, or else one inside which they are.
+    pub(super) fn kind_with(&self, edits: &CausalContext<A>) -> Option<&Atom> {
+        let (kinds, written) = (self.kinds(), self.atom_dots().intersection(edits));
+        let first_with = |dots| kinds.iter().copied().find(|kind| overlaps(&self.dots_of_kind(kind), dots));
+        first_with(&written).or_else(|| first_with(edits))
     }
 
     /// Returns the first atoms of the creations of migrations inside which an edit has written.

@@ -65,7 +65,11 @@ impl<A: Actor> Json<A> {
             if is_removed {
                 unshown.union(&place.dots());
             } else if place.has_rivals() {
-                let siblings = place.dots_of_siblings();
+                let kind = place.kind_with(preferred).or(place.kind());
+                let shown = kind.map(|kind| place.dots_of_kind(kind)).unwrap_or_default();
+                unshown.union(&place.dots().minus(&shown));
+                let mut siblings = place.dots_of_siblings();
+                siblings.retain(|sibling| overlaps(sibling, &shown));
                 let winner = siblings.iter().find(|sibling| overlaps(sibling, preferred)).or(siblings.first());
                 for loser in siblings.iter().filter(|sibling| Some(*sibling) != winner) {
                     unshown.union(loser);

@@ -299,6 +299,10 @@ impl<'j, A: Actor> Overlap<'j, A> {
         let (dots, characters) = self.place.characters();
         let text: String =
             dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
+        // The loser's characters have gone to the conflict of a removed record.
+        if text.is_empty() && !self.place.has_atoms() {
+            return Ok(());
+        }
         let value = conflicts::listed(text.into(), serde_json::json!([[]]));
         // Without its characters, the resolution of any other conflict with that set would hide this one.
         let edits = loser.written.clone();

@@ -153,7 +153,7 @@ fn rare_runs_that_once_failed_hold() {
     const KEYED: &[u64] = &[
         224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1312, 1441, 1910, 3022, 4560, 6008, 6105,
         6222, 7766, 9773, 11262, 11499, 11707, 12210, 12484, 12638, 13375, 15280, 18096, 19233, 20175, 20989, 21161,
-        23235, 23520, 23894, 42254, 46902, 51492, 69216,
+        23235, 23520, 23894, 42254, 46902, 51492, 69216, 72138,
     ];
     for (edits, seeds) in [(Edits::All, ALL), (Edits::Keyed, KEYED)] {
         for &seed in seeds {
@@ -381,4 +381,38 @@ fn edit_follows_its_record_into_a_member_that_has_moved_and_come_back() {
     world.edit(1, &Step::Set(path("list.0.paid"), true.into()));
     let view = settled(&mut world);
     assert_eq!((&view.value["a"]["kids"], view.conflicts.len()), (&json!([{"id": 2, "paid": true}]), 0));
+}
+
+#[test]
+fn removed_record_is_listed_with_an_edit_inside_a_member_and_with_a_concurrent_value_of_another_kind() {
+    let inner_edits = [
+        (json!(["a"]), Step::Insert(path("byId.e1.it"), 0, "tea".into()), "tea"),
+        (json!({"a": 1}), Step::Set(path("byId.e1.it.b"), "tea".into()), "tea"),
+        (json!(1), Step::Add(path("byId.e1.it"), 700), "70"),
+    ];
+    let [one, other] = BACKENDS;
+    for (value, edit, word) in inner_edits {
+        for writers in [[0, 1, one], [0, one, 1], [1, 0, other], [one, 0, 1], [one, other, 0], [other, 1, one]] {
+            let mut world = sharing(&json!({"byId": {"e1": {"id": 1, "it": value}}}));
+            let steps = [edit.clone(), Step::Set(path("byId.e1.it"), true.into()), Step::Remove(path("byId.e1"))];
+            writers.into_iter().zip(&steps).for_each(|(writer, step)| world.edit(writer, step));
+            let view = settled(&mut world);
+            assert!(is_listed(&view, word) && is_listed(&view, "true"), "{edit:?}, {writers:?}: {view:?}");
+            assert_eq!(view.value["byId"], json!({}), "{edit:?}, {writers:?}");
+        }
+    }
+}
+
+#[test]
+fn concurrent_sets_of_a_word_in_a_removed_record_list_no_empty_text() {
+    let mut world = sharing(&json!({"byId": {"e1": {"id": 1}}}));
+    let [one, other] = BACKENDS;
+    world.devices[0].edit(|root| root.at(&path("byId.e1.notes"), |it| it.set_text("red wine"))).unwrap();
+    world.settle();
+    world.edit(one, &Step::Set(path("byId.e1.notes"), "dry wine".into()));
+    world.edit(0, &Step::Set(path("byId.e1.notes"), "old wine".into()));
+    world.edit(other, &Step::Remove(path("byId.e1")));
+    world.sync(1, 0);
+    let view = settled(&mut world);
+    assert!(is_listed(&view, "dry") && is_listed(&view, "old") && !is_listed(&view, "\"\""), "{view:?}");
 }
