@@ -53,6 +53,11 @@ impl<A: Actor> Counter<A> {
         self.live.iter().filter_map(|(dot, entry)| Some((dot.clone(), run_of(dot, entry)?)))
     }
 
+    /// Returns the entry that resets its increments, if it has any.
+    pub(crate) fn reset(&self) -> Option<Contribution<A>> {
+        Contribution::cleared(self.live.iter())
+    }
+
     pub(crate) fn entries(&self) -> usize {
         self.live.len()
     }
@@ -86,8 +91,12 @@ impl<A: Actor> Counter<A> {
 }
 
 impl<A: Actor> Edit<'_, Counter<A>> {
+    pub(crate) fn put(&mut self, entry: Contribution<A>) -> Result<(), Error<A>> {
+        self.field(|counter| &counter.live, |counter| &mut counter.live).mint(|_| entry).map(drop)
+    }
+
     pub(crate) fn add_label(&mut self, marks: Vec<Seen<A>>) -> Result<(), Error<A>> {
-        self.field(|counter| &counter.live, |counter| &mut counter.live).mint(|_| Contribution::Reset(marks)).map(drop)
+        self.put(Contribution::Reset(marks))
     }
 
     pub(crate) fn remove_label(&mut self, dot: Dot<A>) {

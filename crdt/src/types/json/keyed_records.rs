@@ -18,7 +18,7 @@ use crate::types::json::notes::conflicts::{ConflictNote, REMOVAL};
 use crate::types::json::notes::{Kind, Note};
 use crate::types::json::places::is_member;
 use crate::types::json::store::Fields;
-use crate::{DotStore as _, Edit, Error};
+use crate::{Counter, DotStore as _, Edit, Error};
 
 impl<A: Actor> Json<A> {
     /// Returns the key of a record in [`Journal::records`]. It begins with a dot of this root, since an object may hold several
@@ -137,6 +137,20 @@ impl<A: Actor> Edit<'_, Json<A>> {
         if has_conflicts && !self.current().shows() { Ok(()) } else { self.clear() }
     }
 
+    /// Erases edits, and resets the increments among them. A later increment of their author carries its running total, and would
+    /// add them to the restored record again.
+    fn erase_listed(&mut self, edits: &Json<A>) -> Result<(), Error<A>> {
+        self.erase(edits)?;
+        let mut resets = Vec::new();
+        edits.each_open_place(&mut |address, place, _| {
+            resets.extend(place.fields.increments.store().and_then(Counter::reset).map(|it| (address.to_vec(), it)));
+        });
+        for (address, reset) in resets {
+            self.at_address(&address, &mut |number| number.counter().put(reset.clone()))?;
+        }
+        Ok(())
+    }
+
     fn list_removed_record(
         &mut self,
         address: &[Link<A>],
@@ -177,7 +191,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         // Others tell this erasure from a user's by its note.
         let needs_note = is_question && !(to_erase.is_empty() && place.lists_record(&edits, &value));
         if !to_erase.is_empty() {
-            self.at_address(address, &mut |member| member.erase(&place.part(&to_erase)))?;
+            self.at_address(address, &mut |member| member.erase_listed(&place.part(&to_erase)))?;
         }
         if needs_note && let Some(Note { id, at, .. }) = self.new_note(Kind::Listed)? {
             let note = ConflictNote { id, at, cause: REMOVAL, edits, is_erased: true, value, agrees: false };

@@ -153,7 +153,7 @@ fn rare_runs_that_once_failed_hold() {
     const KEYED: &[u64] = &[
         224, 245, 293, 327, 444, 481, 517, 520, 975, 990, 1002, 1186, 1192, 1312, 1441, 1910, 3022, 4560, 6008, 6105,
         6222, 7766, 9773, 11262, 11499, 11707, 12210, 12484, 12638, 13375, 15280, 18096, 19233, 20175, 20989, 21161,
-        23235, 23520, 23894, 42254, 46902, 51492, 69216, 72138,
+        23235, 23520, 23894, 42254, 46902, 51492, 69216, 72138, 73447,
     ];
     for (edits, seeds) in [(Edits::All, ALL), (Edits::Keyed, KEYED)] {
         for &seed in seeds {
@@ -415,4 +415,39 @@ fn concurrent_sets_of_a_word_in_a_removed_record_list_no_empty_text() {
     world.sync(1, 0);
     let view = settled(&mut world);
     assert!(is_listed(&view, "dry") && is_listed(&view, "old") && !is_listed(&view, "\"\""), "{view:?}");
+}
+
+/// Returns a world in which one device has added 1 to a record that the other has removed. Only the second has seen the conflict.
+fn added_to_removed_record() -> Nodes {
+    let mut world = sharing(&json!({"byId": {"e1": {"id": 1, "count": 100}}}));
+    world.edit(0, &Step::Add(path("byId.e1.count"), 1));
+    world.edit(1, &Step::Remove(path("byId.e1")));
+    world.sync(0, 1);
+    world
+}
+
+fn restore_all(world: &mut Nodes, writer: usize) {
+    for (id, ..) in world.read(writer).conflicts {
+        world.edit(writer, &Step::Resolve(id, 1));
+    }
+}
+
+#[test]
+fn increment_counts_once_if_its_removed_record_is_restored_beside_the_next_one() {
+    let mut world = added_to_removed_record();
+    restore_all(&mut world, 1);
+    world.sync(1, BACKENDS[0]);
+    world.edit(0, &Step::Add(path("byId.e1.count"), 8));
+    let view = settled(&mut world);
+    assert_eq!((&view.value["byId"]["e1"], view.conflicts.len()), (&json!({"id": 1, "count": 109}), 0));
+}
+
+#[test]
+fn removed_record_is_restored_with_an_increment_that_came_after_it_was_listed() {
+    let mut world = added_to_removed_record();
+    world.edit(0, &Step::Add(path("byId.e1.count"), 8));
+    world.settle();
+    restore_all(&mut world, 1);
+    let view = settled(&mut world);
+    assert_eq!((&view.value["byId"]["e1"], view.conflicts.len()), (&json!({"id": 1, "count": 109}), 0));
 }
