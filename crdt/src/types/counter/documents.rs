@@ -3,7 +3,7 @@
 //! An assignment holds the bits of a float: the sum of an actor's amounts beyond the digits of a [`Decimal`]. A reset without
 //! marks says that the increments were made on a number that had been set. One whose marks have seen no event is a *label*.
 
-use causal::{Actor, Dot, Hlc};
+use causal::{Actor, CausalContext, Dot, Hlc};
 
 #[cfg(feature = "hub")]
 use crate::kernel::rebase::Rebase;
@@ -48,13 +48,20 @@ impl<A: Actor> Counter<A> {
         resets.filter(|(_, entry)| entry.seen().iter().any(|seen| seen.mark.upto > 0)).map(|(dot, _)| dot)
     }
 
+    /// Iterates over the dots of the resets that have taken back one of these tallies.
+    pub(crate) fn resets_of(&self, tallies: &CausalContext<A>) -> impl Iterator<Item = Dot<A>> {
+        let is_named =
+            |seen: &Seen<A>| seen.mark.upto > 0 && tallies.contains(&Dot::new(seen.run.actor.clone(), seen.mark.upto));
+        self.live.iter().filter(move |(_, entry)| entry.seen().iter().any(is_named)).map(|(dot, _)| dot.clone())
+    }
+
     /// Iterates over the dots of the tallies, each with the first dot of its run.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Dot<A>, Dot<A>)> {
         self.live.iter().filter_map(|(dot, entry)| Some((dot.clone(), run_of(dot, entry)?)))
     }
 
     /// Returns the entry that resets its increments, if it has any.
-    pub(crate) fn reset(&self) -> Option<Contribution<A>> {
+    pub(crate) fn to_reset(&self) -> Option<Contribution<A>> {
         Contribution::cleared(self.live.iter())
     }
 

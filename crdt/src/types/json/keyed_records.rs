@@ -143,7 +143,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
         self.erase(edits)?;
         let mut resets = Vec::new();
         edits.each_open_place(&mut |address, place, _| {
-            resets.extend(place.fields.increments.store().and_then(Counter::reset).map(|it| (address.to_vec(), it)));
+            resets.extend(place.fields.increments.store().and_then(Counter::to_reset).map(|it| (address.to_vec(), it)));
         });
         for (address, reset) in resets {
             self.at_address(&address, &mut |number| number.counter().put(reset.clone()))?;

@@ -7,7 +7,7 @@ use crate::bytes::defaults::Defaults;
 use crate::bytes::units::{Shown, Units};
 use crate::kernel::renaming::Renaming;
 use crate::kernel::repair::{Findings, Merge, Repair};
-use crate::kernel::runs::{VisitRun, run_of};
+use crate::kernel::runs::{VisitRun, collect, run_of};
 use crate::kernel::session::Rename;
 use crate::kernel::stable::{Cut, Keep};
 use crate::kernel::store::{Purpose, Removal};
@@ -315,7 +315,13 @@ impl<A: Actor> DotStore for Json<A> {
         }
         text.each_garbage(cut, visit);
         array.each_garbage(cut, visit);
-        object.each_garbage(cut, visit);
+        if has_conflict && atoms.is_empty() {
+            // A restore gives the numbers of a removed record their values back.
+            let garbage = collect(|visit| object.each_garbage(cut, visit)).minus(&self.resets());
+            garbage.dots().for_each(|dot| visit(&dot.actor, run_of(&dot, 1)));
+        } else {
+            object.each_garbage(cut, visit);
+        }
     }
 
     /// Events and undo leave out the contents of losing creations, and undo their atoms too.

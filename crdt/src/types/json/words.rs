@@ -299,7 +299,7 @@ impl<'j, A: Actor> Overlap<'j, A> {
         let (dots, characters) = self.place.characters();
         let text: String =
             dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
-        // The loser's characters have gone to the conflict of a removed record.
+        // Nothing is left to restore in a removed text. If its record was removed, that conflict has the loser's words.
         if text.is_empty() && !self.place.has_atoms() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crdt::Memory;
-use crdt::hub::{Author, Device, Hub, Part, Status};
+use crdt::hub::{Author, Device, Horizon, Hub, Part, Status};
 use crdt::prelude::*;
 use serde_json::{Value, json};
 
@@ -434,17 +434,25 @@ fn restore_all(world: &mut Nodes, writer: usize) {
 
 #[test]
 fn increment_counts_once_if_its_removed_record_is_restored_beside_the_next_one() {
-    let mut world = added_to_removed_record();
-    restore_all(&mut world, 1);
-    world.sync(1, BACKENDS[0]);
-    world.edit(0, &Step::Add(path("byId.e1.count"), 8));
-    let view = settled(&mut world);
-    assert_eq!((&view.value["byId"]["e1"], view.conflicts.len()), (&json!({"id": 1, "count": 109}), 0));
+    for compacts in [false, true] {
+        let mut world = added_to_removed_record();
+        if compacts {
+            let (now_ms, Node { hub, author, .. }) = (world.environment.now_ms(), &mut world.nodes[1]);
+            hub.compact_early(author, now_ms, Horizon::Now, true).unwrap();
+            world.store_snapshot(1);
+        }
+        restore_all(&mut world, BACKENDS[1]);
+        world.exchange();
+        world.edit(0, &Step::Add(path("byId.e1.count"), 8));
+        let view = settled(&mut world);
+        assert_eq!((&view.value["byId"]["e1"], view.conflicts.len()), (&json!({"id": 1, "count": 109}), 0));
+    }
 }
 
 #[test]
 fn removed_record_is_restored_with_an_increment_that_came_after_it_was_listed() {
     let mut world = added_to_removed_record();
+    (0..2).for_each(|node| world.restart(node));
     world.edit(0, &Step::Add(path("byId.e1.count"), 8));
     world.settle();
     restore_all(&mut world, 1);

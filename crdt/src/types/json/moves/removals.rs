@@ -29,7 +29,14 @@ impl<A: Actor> Removed<A> {
         // A number that was only added to has no atom.
         let is_whole =
             element.has_atoms() || (element.shows() && !element.is_remnant() && !element.has_note(Kind::Moved));
-        let (omitted, outdated, dropped, seen) = Default::default();
+        let (outdated, dropped, seen) = Default::default();
+        // A node may load the repair that has listed a record before its removal. The increments that it has reset still count.
+        let mut omitted = Dots::new();
+        for (_, note) in element.conflict_notes(Kind::Listed).iter().filter(|(_, note)| note.is_erased) {
+            element.each_open_place(&mut |_, place, _| {
+                omitted.extend(place.fields.increments.store().into_iter().flat_map(|it| it.resets_of(&note.edits)));
+            });
+        }
         let rank = element.last_rank().0;
         Self {
             number: 0,

@@ -110,6 +110,7 @@ impl<A: Actor> Observer<'_, A> {
         let news = theirs.fields.object.dots().minus(self.merge.own);
         let erases_less = self.findings.merged.is_none() && !from_counter(&news, FIRST_DERIVED).is_empty();
         if erases_more || erases_less {
+            // A repair's resets are no edits.
             removed.has_missed_edits = !theirs.resets().covers(&news);
             return;
         }
