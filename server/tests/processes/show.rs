@@ -228,6 +228,21 @@ fn conflict_of_types_that_plain_replication_brings_is_reported_and_a_replaced_ty
 }
 
 #[test]
+#[ignore = "long: starts a cluster"]
+fn write_that_keeps_an_earlier_one_of_its_node_is_no_merge() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    let subscribers = nodes.each_ref().map(|node| subscriber(node.client(), "PSUBSCRIBE __dot__:merges:user:*"));
+    let mut client = nodes[0].client();
+    client.run_all("SET user:n 1; INCR user:n; INCRBYFLOAT user:n 0.5; ZADD user:z 1 m; ZINCRBY user:z 1 m");
+    client.run_all("HSET user:h f 1; HINCRBY user:h f 1; HEXPIRE user:h 1000 FIELDS 1 f; HINCRBY user:h f 1");
+    until_synced(&nodes.each_ref());
+    for mut subscriber in subscribers {
+        assert_eq!(subscriber.run("PING"), "pong\n");
+    }
+}
+
+#[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn owner_that_a_write_has_not_reached_lacks_it_and_still_has_the_one_before() {
     let data = tempfile::tempdir().unwrap();

@@ -215,13 +215,17 @@ impl Partition {
 
         // Plain replication (everything here was seen by the author) is no merge.
         // Of several events of one command, the first has seen the old dots, and the next only the first.
-        let unseen = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
-        let is_concurrent = |dot: &Dot| !is_of_delta(dot) && unseen.clone().all(|change| !change.seen.contains(dot));
+        let new = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
+        let is_unseen = |dot: &Dot| !is_of_delta(dot) && new.clone().all(|change| !change.seen.contains(dot));
+        let has_unseen = cell.state.live.dots().any(is_unseen);
+        // An author knows its own events, also those that it keeps, as an increment keeps the value that it adds to.
+        let author = changes[0].dot.actor;
+        let has_rival = has_unseen && cell.state.live.dots().any(|dot| dot.actor != author && is_unseen(dot));
         // An author that has seen another type removes it first, so one that is still here is concurrent too.
         let is_new_type =
             id.kind.makes_key() && cell.state.live.is_empty() && open.record.live_cells_by_kind.of(id.kind) == 0;
-        let merges = is_reported(open, id)
-            && (cell.state.live.dots().any(is_concurrent) || (is_new_type && open.record.is_present()));
+        let has_other_type = is_new_type && open.record.is_present();
+        let merges = (has_unseen || has_other_type) && is_reported(open, id);
         // Equal siblings count as one, so the note of a merge needs the bytes of a large value.
         if merges
             && id.kind == CellKind::Value
@@ -243,7 +247,10 @@ impl Partition {
                 self.apply_to_cell(txn, open, &mut cell, change);
             }
         }
-        if let Some(before) = before {
+        // Two clients of one node can write concurrently, so siblings are reported even if they have one author.
+        if let Some(before) = before
+            && (has_rival || has_other_type || sibling_count(&before).max(sibling_count(&cell.state.live)) > 1)
+        {
             merged.record_merge(&open.key, id, &before, &cell.state.live);
         }
         self.store_cell(txn, open, cell);
