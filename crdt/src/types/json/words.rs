@@ -217,7 +217,7 @@ struct Overlap<'j, A: Actor> {
     lost: CausalContext<A>,
     /// For each loser that wrote the same as its winner: a note that pairs their characters.
     equal: Vec<Note<A>>,
-    /// The note of another loser, and the characters of the sets that have won against those.
+    /// The note of another loser, and the characters that its text lacks: those of the winners, and those that sets have replaced.
     unequal: Option<(Replacement<A>, CausalContext<A>)>,
 }
 
@@ -289,16 +289,20 @@ impl<'j, A: Actor> Overlap<'j, A> {
         }
         // A set may follow a move before its removal does.
         found.lost.union(&claimed.intersection(&place.fields.text.dots()));
+        if let Some((loser, omitted)) = &mut found.unequal {
+            omitted.union(&claimed);
+            omitted.union(&loser.removed);
+        }
         (!found.lost.is_empty()).then_some(found)
     }
 
     fn settle(&self, place: &mut Edit<'_, Json<A>>) -> Result<(), Error<A>> {
         place.erase(&self.place.part(&self.lost))?;
         self.equal.iter().try_for_each(|kept| place.put_note(kept))?;
-        let Some((loser, won)) = &self.unequal else { return Ok(()) };
+        let Some((loser, omitted)) = &self.unequal else { return Ok(()) };
         let (dots, characters) = self.place.characters();
         let text: String =
-            dots.iter().zip(characters).filter(|(dot, _)| !won.contains(dot)).map(|(_, it)| it).collect();
+            dots.iter().zip(characters).filter(|(dot, _)| !omitted.contains(dot)).map(|(_, it)| it).collect();
         // Nothing is left to restore in a removed text. If its record was removed, that conflict has the loser's words.
         if text.is_empty() && !self.place.has_atoms() {
             return Ok(());
