@@ -9,8 +9,10 @@ use crate::tools;
 const TARGET: &str = "wasm32-unknown-unknown";
 /// A gzipped module of the pinned toolchain must not grow past this.
 const MODULE_BYTES: usize = 650_000;
-/// Leaves out the code for stored objects and packed maps, and replaces the standard B-trees by smaller code.
-const SMALL_CODE: &str = "--cfg=crdt_small_code";
+/// Leaves out the code for stored objects and packed maps, and replaces the standard B-trees and SHA-256 by smaller code.
+const SMALL_CODE: &str = r#"--cfg=crdt_small_code --cfg=sha2_backend_soft="compact""#;
+/// Between that of the optimization levels "s" and "z".
+const LESS_INLINING: &str = "-Cllvm-args=-inline-threshold=30";
 /// The flags are unstable, and the toolchain is pinned.
 const SMALL_STD: [&str; 2] = ["-Zbuild-std=std,panic_abort", "-Zbuild-std-features=optimize_for_size"];
 
@@ -87,7 +89,8 @@ fn build_module(build: Build, name: &str, features: &str) -> Outcome {
         // Stripping also removes the list of features, which `wasm-opt` needs.
         cargo.env("CARGO_PROFILE_WASM_STRIP", "symbols");
     }
-    run(cargo.env("RUSTFLAGS", SMALL_CODE).env_remove("RUSTC_WORKSPACE_WRAPPER"))?;
+    let flags = if build == Build::ForTests { SMALL_CODE.to_owned() } else { format!("{SMALL_CODE} {LESS_INLINING}") };
+    run(cargo.env("RUSTFLAGS", flags).env_remove("RUSTC_WORKSPACE_WRAPPER"))?;
 
     let built = in_root(&format!("target/js/{TARGET}/{profile}/dotted_wasm.wasm"));
     let module = in_root("js/dist").join(name);
@@ -101,7 +104,7 @@ fn build_module(build: Build, name: &str, features: &str) -> Outcome {
     // Sorted by name, the copies of a generic function lie together, where they compress well.
     let passes = ["-Os", "--reorder-functions-by-name", "--strip-debug", "--strip-producers"];
     // Inlining a large function saves no time, and makes those copies differ.
-    let inlining = "--one-caller-inline-max-function-size=100";
+    let inlining = "--one-caller-inline-max-function-size=30";
     run(command_at(wasm_opt).args(passes).arg(inlining).arg(built).arg("-o").arg(&module))?;
     if uses_own_toolchain(build) { Ok(()) } else { check_size(&module) }
 }
