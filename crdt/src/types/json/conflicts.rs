@@ -187,10 +187,11 @@ impl<'j, A: Actor> Search<'j, A> {
         }
         let mut values: Vec<Value> = listed.iter().map(|it| it.value.clone()).collect();
         if is_removed {
-            let edits = place.edits_among(&place.dots());
-            let unlisted = listed.iter().fold(edits.clone(), |rest, it| rest.minus(&it.note.edits));
+            let unlisted =
+                || listed.iter().fold(place.edits_among(&place.dots()), |rest, it| rest.minus(&it.note.edits));
+            // Each move leaves a place that does not show, with tombstones that are slow to list.
             let has_unlisted_edits =
-                place.shows() && !unlisted.is_empty() && (!place.is_remnant() || place.has_edits());
+                place.shows() && !unlisted().is_empty() && (!place.is_remnant() || place.has_edits());
             // A note may claim edits that a sibling hid in its value. They show here once that sibling is gone.
             let differs_from_listed = place.has_atoms() && !values.is_empty() && !values.contains(&place.to_value());
             if has_unlisted_edits || differs_from_listed {
