@@ -19,11 +19,21 @@ async function timed(work) {
   return performance.now() - start;
 }
 
+// Node's figures leave out the memory of WebAssembly.
+const instances = [];
+const { Instance, instantiate } = WebAssembly;
+WebAssembly.Instance = new Proxy(Instance, { construct: (_, given) => instances[instances.push(new Instance(...given)) - 1] });
+WebAssembly.instantiate = async (...given) => {
+  const result = await instantiate(...given);
+  instances.push(result.instance);
+  return result;
+};
+
 function usedMb() {
   globalThis.gc();
   globalThis.gc();
   const { heapUsed, external } = process.memoryUsage();
-  return (heapUsed + external) / 1e6;
+  return instances.reduce((sum, it) => sum + (it.exports.memory?.buffer.byteLength ?? 0), heapUsed + external) / 1e6;
 }
 
 async function play(document, edits) {
