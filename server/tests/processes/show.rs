@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Client, Process, in_memory, logged_in, three_nodes, until_synced};
+use crate::support::{Client, Process, Restartable, in_memory, logged_in, three_nodes, until_synced};
 
 /// Replaces what differs from run to run: each age with `AGE`, and each dot with `DOT`. It also drops the padding.
 pub(crate) fn stable(text: &str) -> String {
@@ -240,6 +240,23 @@ fn write_that_keeps_an_earlier_one_of_its_node_is_no_merge() {
     for mut subscriber in subscribers {
         assert_eq!(subscriber.run("PING"), "pong\n");
     }
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn later_increments_of_a_counter_from_before_a_restart_are_no_merges() {
+    let mut cluster = Restartable::start(&[]);
+    let [coordinator, follower, _] = cluster.by_rank();
+    cluster.nodes[coordinator].client().run_all("SET n 1; INCR n");
+    cluster.restart(coordinator);
+    until_synced(&cluster.nodes.each_ref());
+    let mut reports = subscriber(cluster.nodes[follower].client(), "SUBSCRIBE __dot__:merges:n");
+    let mut client = cluster.nodes[coordinator].client();
+    (3..=30).for_each(|count| assert_eq!(client.run("DOT.WITH W 3 INCR n"), count.to_string()));
+    let first = reports.run("PING");
+    let replies = std::iter::once(first).chain(std::iter::repeat_with(|| reports.receive_text()));
+    // The first of each coordinator is one, and so is any that anti-entropy brings.
+    assert!(replies.take_while(|reply| reply != "pong\n").count() < 10);
 }
 
 #[test]

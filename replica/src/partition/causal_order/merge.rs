@@ -1,5 +1,6 @@
 //! Applies remote events and merges the states of other replicas.
 
+use crdt::rules::number;
 use crdt::{Hlc, reading};
 
 use crate::error::StoreError;
@@ -218,9 +219,7 @@ impl Partition {
         let new = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
         let is_unseen = |dot: &Dot| !is_of_delta(dot) && new.clone().all(|change| !change.seen.contains(dot));
         let has_unseen = cell.state.live.dots().any(is_unseen);
-        // An author knows its own events, also those that it keeps, as an increment keeps the value that it adds to.
-        let author = changes[0].dot.actor;
-        let has_rival = has_unseen && cell.state.live.dots().any(|dot| dot.actor != author && is_unseen(dot));
+        let has_rival = has_unseen && meets_other_author(&cell.state.live, &changes[0], is_unseen);
         // An author that has seen another type removes it first, so one that is still here is concurrent too.
         let is_new_type =
             id.kind.makes_key() && cell.state.live.is_empty() && open.record.live_cells_by_kind.of(id.kind) == 0;
@@ -453,6 +452,15 @@ impl Merged {
 /// Returns whether the merges of a cell are reported. The notes of a string are not: they have siblings without any concurrency.
 fn is_reported(open: &OpenKey, id: &CellId) -> bool {
     id.kind != CellKind::Note || open.record.value.live.is_empty()
+}
+
+/// Returns whether a change leaves an event of another author in a cell. An increment leaves all that it adds to, seen or not,
+/// so only the first of each author counts.
+fn meets_other_author(cell: &Cell, change: &Change, is_unseen: impl Fn(&Dot) -> bool) -> bool {
+    let author = change.dot.actor;
+    let is_increment = change.entry.as_ref().is_some_and(|entry| number::is_increment(&change.dot, entry));
+    let has_added = cell.iter().any(|(dot, entry)| dot.actor == author && number::is_increment(dot, entry));
+    !(is_increment && has_added) && cell.dots().any(|dot| dot.actor != author && is_unseen(dot))
 }
 
 /// Returns whether the entry is a counter reset, which is deleted once it has settled.
