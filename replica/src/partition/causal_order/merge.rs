@@ -218,8 +218,10 @@ impl Partition {
         // Of several events of one command, the first has seen the old dots, and the next only the first.
         let new = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
         let is_unseen = |dot: &Dot| !is_of_delta(dot) && new.clone().all(|change| !change.seen.contains(dot));
-        let has_unseen = cell.state.live.dots().any(is_unseen);
-        let has_rival = has_unseen && meets_other_author(&cell.state.live, &changes[0], is_unseen);
+        let (live, author) = (&cell.state.live, changes[0].dot.actor);
+        let has_unseen = live.dots().any(is_unseen) && !changes.iter().all(|change| is_further_increment(live, change));
+        // An author knows its own events, also those that it keeps.
+        let has_rival = has_unseen && live.dots().any(|dot| dot.actor != author && is_unseen(dot));
         // An author that has seen another type removes it first, so one that is still here is concurrent too.
         let is_new_type =
             id.kind.makes_key() && cell.state.live.is_empty() && open.record.live_cells_by_kind.of(id.kind) == 0;
@@ -454,13 +456,10 @@ fn is_reported(open: &OpenKey, id: &CellId) -> bool {
     id.kind != CellKind::Note || open.record.value.live.is_empty()
 }
 
-/// Returns whether a change leaves an event of another author in a cell. An increment leaves all that it adds to, seen or not,
-/// so only the first of each author counts.
-fn meets_other_author(cell: &Cell, change: &Change, is_unseen: impl Fn(&Dot) -> bool) -> bool {
-    let author = change.dot.actor;
-    let is_increment = change.entry.as_ref().is_some_and(|entry| number::is_increment(&change.dot, entry));
-    let has_added = cell.iter().any(|(dot, entry)| dot.actor == author && number::is_increment(dot, entry));
-    !(is_increment && has_added) && cell.dots().any(|dot| dot.actor != author && is_unseen(dot))
+/// Returns whether a change continues its author's increments. It leaves all that it adds to, seen or not, so only the first is a merge.
+fn is_further_increment(cell: &Cell, change: &Change) -> bool {
+    change.entry.as_ref().is_some_and(|entry| number::is_increment(&change.dot, entry))
+        && cell.iter().any(|(dot, entry)| dot.actor == change.dot.actor && number::is_increment(dot, entry))
 }
 
 /// Returns whether the entry is a counter reset, which is deleted once it has settled.
