@@ -255,9 +255,9 @@ impl Written {
             lines.push(format!("{} in conflict: {fates}", keys(self.conflicts.values().sum())));
         }
         for (key, first, last) in self.answered_twice.iter().take(NAMED_COUNTERS) {
-            let replies =
-                if first == last { format!("reply {first} was") } else { format!("replies {first} to {last} were") };
-            lines.push(format!("{key} was incremented on both sides: the {replies} given twice"));
+            let numbers =
+                if first == last { format!("number {first} was") } else { format!("numbers {first} to {last} were") };
+            lines.push(format!("{key} was incremented on both sides: the {numbers} given twice"));
         }
         let counts = [
             (self.answered_twice.len().saturating_sub(NAMED_COUNTERS) as u64, "more incremented on both sides"),

@@ -72,7 +72,7 @@ fn every_acknowledged_write_of_a_netsplit_is_live_read_or_in_history_and_the_rep
     };
     let expected = json!([
         ["cart:*", ["1 key deleted on one side and added to on the other"]],
-        ["order:*", ["order:id was incremented on both sides: the replies 1001 to 1038 were given twice"]],
+        ["order:*", ["order:id was incremented on both sides: the numbers 1001 to 1038 were given twice"]],
         [
             "session:*",
             ["40 keys in conflict: 1 with siblings still; 39 overwritten since, with the hidden value in history"]
